@@ -98,13 +98,13 @@ impl<T> Default for Slots<T> {
 }
 
 /// Returns the index in the directory of a position's chunk. That of the first chunk is out of bounds.
-#[inline(always)]
+#[cfg_attr(not(debug_assertions), inline(always))]
 fn chunk_of(at: usize) -> usize {
     (at / CHUNK).wrapping_sub(1)
 }
 
 /// Marks the lowest vacant position of a chunk as occupied, and returns it.
-#[inline(always)]
+#[cfg_attr(not(debug_assertions), inline(always))]
 fn occupy(occupied: &mut u8) -> usize {
     let offset = occupied.trailing_ones() as usize;
     *occupied |= *occupied + 1;
@@ -112,12 +112,12 @@ fn occupy(occupied: &mut u8) -> usize {
 }
 
 impl<T> Slots<T> {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -127,7 +127,7 @@ impl<T> Slots<T> {
         1 + self.chunks.len()
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn get(&self, at: usize) -> Option<&T> {
         match self.first.get(at) {
             Some(slot) => slot.as_ref(),
@@ -135,7 +135,7 @@ impl<T> Slots<T> {
         }
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn get_mut(&mut self, at: usize) -> Option<&mut T> {
         match self.first.get_mut(at) {
             Some(slot) => slot.as_mut(),
@@ -169,13 +169,13 @@ impl<T> Slots<T> {
     }
 
     /// Adds a value at the lowest vacant position, and returns that.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn insert(&mut self, value: T) -> usize {
         self.insert_with(|| value)
     }
 
     /// Like [`insert`](Self::insert), but builds a large value in place. `value` must not panic.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn insert_with(&mut self, value: impl FnOnce() -> T) -> usize {
         self.len += 1;
         let (at, slot) = if self.first_occupied == FULL {
@@ -216,13 +216,13 @@ impl<T> Slots<T> {
     }
 
     /// Removes a value. Panics if the position is vacant.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn remove(&mut self, at: usize) -> T {
         self.remove_with(at, identity)
     }
 
     /// Like [`remove`](Self::remove), but moves out only a part of a large value. `part` must not panic.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn remove_with<R>(&mut self, at: usize, part: impl FnOnce(T) -> R) -> R {
         let (slot, occupied) = match self.first.get_mut(at) {
             Some(slot) => (slot, &mut self.first_occupied),
@@ -289,14 +289,14 @@ fn truncate(open: &mut BinaryHeap<Reverse<usize>>, end: usize) {
 impl<T> Index<usize> for Slots<T> {
     type Output = T;
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn index(&self, at: usize) -> &T {
         self.get(at).unwrap_or_else(|| vacant())
     }
 }
 
 impl<T> IndexMut<usize> for Slots<T> {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn index_mut(&mut self, at: usize) -> &mut T {
         self.get_mut(at).unwrap_or_else(|| vacant())
     }

@@ -34,12 +34,12 @@ impl<T> Default for SortedList<T> {
 }
 
 impl<T: Copy + Ord> SortedList<T> {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn first(&self) -> Option<T> {
         self.head.front().copied()
     }
@@ -56,7 +56,7 @@ impl<T: Copy + Ord> SortedList<T> {
     }
 
     /// Adds an element that is not in the list.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn insert(&mut self, element: T) {
         self.len += 1;
         let last = self.tail.back_mut().unwrap_or(&mut self.head);
@@ -96,7 +96,7 @@ impl<T: Copy + Ord> SortedList<T> {
         self.tail.insert(number, next);
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn pop_first(&mut self) -> Option<T> {
         let first = self.head.pop_front()?;
         self.len -= 1;
@@ -112,7 +112,7 @@ impl<T: Copy + Ord> SortedList<T> {
     }
 
     /// Removes an element that is in the list.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn remove(&mut self, element: T) {
         if self.first() == Some(element) {
             self.pop_first();

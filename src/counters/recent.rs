@@ -34,7 +34,7 @@ pub(super) struct Totals<'a> {
 }
 
 impl Totals<'_> {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn add(self, ticks: u64) {
         // Relaxed, all: no decision depends on these totals, and no other thread writes them.
         self.count.store(self.count.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
@@ -67,7 +67,7 @@ impl RecentBucket {
     };
 
     /// Returns the entry for the calling thread's totals of some times.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn new(owner: Owner, times: RangeInclusive<u64>, totals: Totals<'_>) -> Self {
         Self {
             owner,
@@ -84,7 +84,7 @@ impl RecentBucket {
     /// # Safety
     ///
     /// If this entry was made for `owner`, its totals are still alive.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) unsafe fn try_add(self, owner: Owner, ticks: u64) -> bool {
         let is_hit = self.owner == owner
             && self.thread == thread_number::number()

@@ -32,7 +32,7 @@ enum Keys<K> {
 }
 
 impl<K: Ord> Keys<K> {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn new(keys: impl Iterator<Item = K>) -> Self {
         let mut keys = keys.fuse();
         match (keys.next(), keys.next(), keys.next()) {
@@ -50,7 +50,7 @@ impl<K: Ord> Keys<K> {
 }
 
 impl<G: Single<Key: Ord>> Several<G> {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     #[track_caller]
     pub(super) fn new(keys: impl Iterator<Item = G::Key>) -> Self {
         let rest = Keys::new(keys);
@@ -62,7 +62,7 @@ impl<G: Single<Key: Ord>> Several<G> {
 
 impl<G: Single> Several<G> {
     /// Returns a request for the first key that has none yet.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn next(&mut self, lock: &Inner<G::Key>) -> Option<G::Pending> {
         assert!(!self.is_done, "a request was polled after it was ready");
         let key = match &mut self.rest {

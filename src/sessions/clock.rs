@@ -65,7 +65,7 @@ impl SessionClock {
 }
 
 impl Clock for SessionClock {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn now(&self) -> u64 {
         #[inline(never)]
         fn micros(read: &ReadTime, origin: Duration) -> u64 {

@@ -73,17 +73,17 @@ impl<K: Key, V: Send + 'static> Shared<K, V> {
         }
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn wanted(&self, token: SessionToken) -> Wanted {
         Wanted::Token(if token.issuer == self.issuer { token.fence.get() } else { 0 })
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn token(&self, fence: Token) -> SessionToken {
         SessionToken { issuer: self.issuer, fence }
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn ticks(&self, ttl: Duration) -> u64 {
         self.table.engine.rate.ticks_floor(ttl)
     }
@@ -102,7 +102,7 @@ impl<K: Key, V: Send + 'static> Shared<K, V> {
     }
 
     /// Starts the sweeper unless it runs. Returns `false` if the system has no thread for it.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn ensure_sweeper(&self) -> bool {
         let engine = &self.table.engine;
         engine.time.sweeper.is_started() || engine.ensure_sweeper().is_ok()
@@ -159,7 +159,7 @@ impl<K: Key, V: Send + 'static> Shared<K, V> {
     /// Makes the first attempt of [`borrow`](Self::borrow), and does not wait. Returns `None` if the caller must use that.
     ///
     /// `step` acts on the slot that was found, and runs no code of the user's.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn borrow_fast<Q>(
         &self,
         at: (Hash, &Q),
@@ -235,7 +235,7 @@ impl<K: Key, V: Send + 'static> Shared<K, V> {
     }
 
     /// Ends a session, and returns its value.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn remove<Q>(
         &self,
         at: (Hash, &Q),

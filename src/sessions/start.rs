@@ -39,7 +39,7 @@ struct Unbound<'a, V> {
 }
 
 impl<'a, V> Unbound<'a, V> {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn new(values: &'a Values<V>, origin: &'a mut Option<V>) -> Self {
         let cell = values.allocate();
         // SAFETY: this thread owns the new cell. It is empty, so nothing is leaked.
@@ -57,7 +57,7 @@ impl<V> Drop for Unbound<'_, V> {
 }
 
 /// Starts a session if its key is free, and takes the value for it.
-#[inline(always)]
+#[cfg_attr(not(debug_assertions), inline(always))]
 pub(super) fn try_start<K: Key, V: Send + 'static>(
     shared: &Shared<K, V>,
     hash: Hash,
@@ -104,7 +104,7 @@ pub(super) fn start_reserved<K: Key, V: Send + 'static>(
 }
 
 /// Moves the value into a cell, and starts the session. Returns `None`, and keeps the value, if the claim has ended.
-#[inline(always)]
+#[cfg_attr(not(debug_assertions), inline(always))]
 fn bind<K: Key, V: Send + 'static>(
     shared: &Shared<K, V>,
     claim: Claim<'_, K>,
@@ -169,7 +169,7 @@ pub(super) struct Upsert<'a, K: Key, V: Send + 'static> {
 
 impl<'a, K: Key, V: Send + 'static> Upsert<'a, K, V> {
     /// Makes the turn of a session that was just renewed.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn of_session(shared: &'a Shared<K, V>, borrowed: Borrowed<'a, V>) -> Self {
         Self { shared, loan: Loan::new(&shared.outbox, borrowed), phase: Phase::Session, far: None }
     }
@@ -267,7 +267,7 @@ impl<'a, K: Key, V: Send + 'static> Upsert<'a, K, V> {
 }
 
 impl<K: Key, V: Send + 'static> Drop for Upsert<'_, K, V> {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn drop(&mut self) {
         if self.phase == Phase::Creating || self.loan.value().is_none() {
             self.settle();

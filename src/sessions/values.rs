@@ -48,7 +48,7 @@ impl<V> Clone for Cell<'_, V> {
 impl<V> Copy for Cell<'_, V> {}
 
 impl<'a, V> Cell<'a, V> {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn state(self) -> &'a CellState {
         // SAFETY: the cell is initialised, and lives as long as its `Values`.
         unsafe { self.start.as_ref() }
@@ -59,7 +59,7 @@ impl<'a, V> Cell<'a, V> {
     /// # Safety
     ///
     /// The caller owns or has borrowed the cell for as long as it uses the result, and has no other reference to the value.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) unsafe fn value(self) -> &'a mut Option<V> {
         // SAFETY: the cell has the layout that `IS_BOXED` selects, and the access is exclusive by the contract.
         unsafe {
@@ -77,7 +77,7 @@ impl<'a, V> Cell<'a, V> {
     /// # Safety
     ///
     /// As for [`value`](Self::value).
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     unsafe fn take(self) -> Option<V> {
         // SAFETY: as in `value`.
         unsafe {
@@ -106,7 +106,7 @@ impl<V> Values<V> {
     /// # Safety
     ///
     /// `id` is from [`allocate`](Self::allocate) of these values, which happened before this call.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) unsafe fn cell(&self, id: ValueId) -> Cell<'_, V> {
         // SAFETY: the contract is the same.
         Cell { id, start: unsafe { self.cells.get(id) }, values: PhantomData }
@@ -182,7 +182,7 @@ impl<V> Values<V> {
     }
 
     /// Ends the session of a cell that the caller has borrowed, and wakes the threads that wait for its value.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn end(&self, cell: Cell<'_, V>) {
         self.waiters.wake(cell.id, cell.state().end());
     }
@@ -193,7 +193,7 @@ impl<V> Values<V> {
         self.cells.all().any(|id| unsafe { self.cell(id) }.state().load().is_idle())
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn waiters(&self) -> &Waiters {
         &self.waiters
     }

@@ -47,7 +47,7 @@ struct Overflow {
 
 impl<'t> Pinned<'t> {
     /// Creates a pin that protects nothing yet. `own` belongs to the calling thread.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn new(own: Option<&'t OwnHazards>, spares: &'t SpareHazards) -> Self {
         Self { own, spares, held: Cell::new(0), wake: Extra::default(), overflow: Extra::default() }
     }
@@ -60,7 +60,7 @@ impl<'t> Pinned<'t> {
 
     /// Announces an address until the pin ends. The caller then checks, with a sequentially consistent load, that the
     /// memory is still linked. Only then is it protected.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn protect<T>(&self, address: *const T) {
         match self.own {
             Some([first, ..]) if first.own_address().is_null() => {
@@ -104,7 +104,7 @@ impl<'t> Pinned<'t> {
     }
 
     /// Ends all protections. The wakers still wait for the end of the pin.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn unprotect_all(&mut self) {
         match (self.held.get(), self.own) {
             (FIRST, Some([first, ..])) => {
@@ -165,7 +165,7 @@ impl<'t> Pinned<'t> {
 }
 
 impl Drop for Pinned<'_> {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn drop(&mut self) {
         match (self.held.get(), self.own) {
             (FIRST, Some([first, ..])) => first.clear(),

@@ -32,7 +32,7 @@ impl Default for Bucket {
 }
 
 impl Bucket {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn links(&self) -> &[Link] {
         match self {
             Self::Inline { len, links } => &links[..usize::from(*len)],
@@ -40,7 +40,7 @@ impl Bucket {
         }
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn push(&mut self, link: Link) {
         match self {
             Self::Inline { len, links } if usize::from(*len) < INLINE => {
@@ -60,7 +60,7 @@ impl Bucket {
     }
 
     /// Removes a link that is in the bucket.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn remove(&mut self, link: Link) {
         let Self::Inline { len, links } = self else { return self.remove_spilled(link) };
         *len -= 1;

@@ -60,7 +60,7 @@ impl<K: Key> Lease<K> {
         Self { tenure: ManuallyDrop::new(tenure) }
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(in crate::leases) fn with_token(self) -> (Self, Token) {
         let token = self.token();
         (self, token)
@@ -422,7 +422,7 @@ impl<K: Key> Lease<K> {
     /// # Safety
     ///
     /// The lease is neither used nor dropped again.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     unsafe fn leave_after(&mut self, release: impl FnOnce(&Tenure<K>)) {
         let tenure = self.tenure();
         // SAFETY: by the contract, and either the guard calls this or the last step does.

@@ -29,13 +29,13 @@ struct Timed {
 
 impl<'a, K: Key> Wait<'a, K> {
     /// Returns a wait. The caller has borrowed the lease mutably, and has just renewed it.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn new(tenure: &'a Tenure<K>) -> Self {
         Self { tenure, has_begun: false, timed: None }
     }
 
     /// Polls the event once, unless the lease is lost. So a lost lease consumes no message.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn poll<F: Future>(
         &mut self,
         event: Pin<&mut F>,

@@ -21,7 +21,7 @@ impl Name {
     pub(crate) const EMPTY: Self = Self(Text::Inline { len: 0, bytes: [0; INLINE_MAX] });
 
     /// Replaces the name in place. Moving a name that was just built would stall on the narrow stores that built it.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn set<N: Into<Arc<str>>>(&mut self, name: N) {
         match (as_str(&name).filter(|text| text.len() <= INLINE_MAX), &mut self.0) {
             (Some(text), Text::Inline { len, bytes }) => {
@@ -33,7 +33,7 @@ impl Name {
     }
 
     /// Returns whether dropping the name frees nothing.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn is_inline(&self) -> bool {
         matches!(self.0, Text::Inline { .. })
     }
@@ -48,7 +48,7 @@ impl Name {
 }
 
 /// Returns the text of a `&str` or a `String`. The optimiser folds the comparisons.
-#[inline(always)]
+#[cfg_attr(not(debug_assertions), inline(always))]
 fn as_str<N>(name: &N) -> Option<&str> {
     let (id, name) = (typeid::of::<N>(), ptr::from_ref(name));
     if id == typeid::of::<&str>() {

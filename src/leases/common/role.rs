@@ -51,7 +51,7 @@ impl Role {
     /// Three bits for the variant, and the slot above them.
     pub(crate) const BITS: u32 = 3 + u16::BITS;
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn bits(self) -> u32 {
         match self {
             Self::Plain => 0,

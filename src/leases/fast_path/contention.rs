@@ -45,7 +45,7 @@ pub(crate) enum NotQueued {
 
 /// Queues a request behind the lease on its key. `timeout` is the tick at which its task must be woken. The request has yet
 /// to be [admitted](Tenure::admit).
-#[inline(always)]
+#[cfg_attr(not(debug_assertions), inline(always))]
 pub(crate) fn queue<K: Key>(
     blocked: Blocked<K>,
     options: Options<'_>,

@@ -23,7 +23,7 @@ use crate::mem::prefetch::prefetch;
 /// # Safety
 ///
 /// After `true`, this reference is neither used nor dropped.
-#[inline(always)]
+#[cfg_attr(not(debug_assertions), inline(always))]
 pub(crate) unsafe fn try_release<K: Key>(tenure: &Tenure<K>) -> bool {
     // The next request writes all of this slot, of which a release reads only the start.
     prefetch(ptr::from_ref(&tenure.key));
@@ -62,7 +62,7 @@ pub(crate) unsafe fn try_release<K: Key>(tenure: &Tenure<K>) -> bool {
 /// # Safety
 ///
 /// The tenure was granted. After `true`, this reference is neither used nor dropped.
-#[inline(always)]
+#[cfg_attr(not(debug_assertions), inline(always))]
 pub(crate) unsafe fn try_unlock<K: Key>(tenure: &Tenure<K>) -> bool {
     // SAFETY: by the contract.
     let own_cell = |tenure: &TenureData<K>| match unsafe { tenure.lease.get() } {

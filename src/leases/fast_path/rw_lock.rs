@@ -18,7 +18,7 @@ use crate::table::engine::first_try::FirstTry;
 
 /// Like [`Tenure::start`], for a reader or writer of a lock. The steps are those of
 /// [`acquire::start`](super::acquire::start).
-#[inline(always)]
+#[cfg_attr(not(debug_assertions), inline(always))]
 pub(crate) fn start<K: Key>(
     mut holder: Arc<HolderState<K>>,
     key: K,

@@ -23,7 +23,7 @@ pub(crate) fn is_in_index<K: Key>(tenure: &Tenure<K>, place: Place) -> bool {
 }
 
 /// Returns the queue of a place in the index.
-#[inline(always)]
+#[cfg_attr(not(debug_assertions), inline(always))]
 fn queue_at<K: Key>(tenure: &Tenure<K>, place: Place) -> CellQueue<'_> {
     tenure.holder.leases.queue_of(place.cell())
 }
@@ -36,7 +36,7 @@ fn queue_at<K: Key>(tenure: &Tenure<K>, place: Place) -> CellQueue<'_> {
 /// # Safety
 ///
 /// The caller is the request's future.
-#[inline(always)]
+#[cfg_attr(not(debug_assertions), inline(always))]
 pub(crate) unsafe fn collect_if_heir<K: Key>(tenure: &Tenure<K>) -> Option<bool> {
     if !tenure.state().is_queued_in_index() {
         return None;
@@ -103,7 +103,7 @@ pub(super) fn collect_turn<K: Key>(
 }
 
 /// Removes the entry of a request that waits no more. An heir gets its lease, and returns whether that is fresh.
-#[inline(always)]
+#[cfg_attr(not(debug_assertions), inline(always))]
 fn collect<K: Key>(
     tenure: &Tenure<K>,
     queue: CellQueue<'_>,

@@ -199,13 +199,13 @@ pub(crate) enum NotCollected {
 }
 
 impl Waiters {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn at(&mut self, ticket: u32) -> &mut CellWaiter {
         &mut self.entries[ticket as usize]
     }
 
     /// Stores a waiter, and returns its ticket. The caller links it into a queue.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn insert(
         &mut self,
         request: CellRequest,
@@ -226,7 +226,7 @@ impl Waiters {
     }
 
     /// Frees the entry of a waiter that is in no queue.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn remove(&mut self, ticket: u32) {
         self.at(ticket).next = mem::replace(&mut self.free, ticket);
         self.used -= 1;
@@ -242,7 +242,7 @@ impl Waiters {
     }
 
     /// Takes a waiter out of its queue, and returns its waker.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn unlink(&mut self, queue: &mut Queue, ticket: u32, stage: Stage) -> Option<Waker> {
         let waiter = self.at(ticket);
         let previous = waiter.previous;
@@ -293,7 +293,7 @@ impl Waiters {
 
 impl StripeTimer {
     /// Makes the timer fire at a tick, unless it fires earlier anyway.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn fire_by(&mut self, tick: u64) {
         if tick < self.timer.tick() {
             self.reschedule(tick);
@@ -306,7 +306,7 @@ impl StripeTimer {
     }
 
     /// Makes the timer fire when a deadline of the queue's occupant has passed.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn check_after(&mut self, queue: &mut Queue, until: Until) {
         queue.check_at = until.time() + 1;
         self.fire_by(queue.check_at);
@@ -315,7 +315,7 @@ impl StripeTimer {
 
 impl Stripe {
     /// Returns the position of a cell's queue, if it has one.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn find(&mut self, cell: Cell) -> Option<usize> {
         match self.queues.iter().position(|queue| queue.cell == cell) {
             None if self.shelf.is_some() => self.unshelve(cell),
@@ -330,7 +330,7 @@ impl Stripe {
     }
 
     /// Adds a queue to the recent ones, and returns its position.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn add(&mut self, queue: Queue) -> usize {
         if self.queues.len() == RECENT_QUEUES {
             self.shelve_oldest();
@@ -403,7 +403,7 @@ impl Queues {
         })))
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     #[allow(clippy::modulo_one, reason = "the models have one stripe")]
     pub(crate) fn of_cell<'a>(&'a self, index: &'a Index, cell: Cell) -> CellQueue<'a> {
         CellQueue { index, stripe: &self.0[cell.cache_line() % STRIPES], cell }
@@ -498,7 +498,7 @@ impl Queues {
 
 impl<'a> CellQueue<'a> {
     /// Returns whether the cell points to the slot at an address.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn is_occupied_by(self, address: usize) -> bool {
         // SAFETY: the cell is of `index`.
         unsafe { self.cell.load() }.is_some_and(|it| it.address() == address)
@@ -507,7 +507,7 @@ impl<'a> CellQueue<'a> {
     /// Returns the position of the queue for an occupant's key, and creates it if the occupant is a lease without one.
     ///
     /// Returns `None` if the key may have left the cell since the caller compared it.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn queue_behind(self, stripe: &mut Stripe, ahead: Ahead<'_>) -> Option<usize> {
         let lease = match ahead {
             // An heir always has a queue, unless it has collected its lease or lost its turn meanwhile.
@@ -543,7 +543,7 @@ impl<'a> CellQueue<'a> {
     }
 
     /// Appends a request, and takes its waker. Returns its ticket and the lock, under which the caller publishes its slot.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn join(
         self,
         ahead: Ahead<'_>,
@@ -581,7 +581,7 @@ impl<'a> CellQueue<'a> {
     }
 
     /// Points the cell to a request, which is the heir from now on.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn make_heir(
         self,
         queue: &mut Queue,
@@ -602,7 +602,7 @@ impl<'a> CellQueue<'a> {
     /// Passes the cell to the first waiter of the queue at a position, or frees it if there is none.
     ///
     /// Dropping the result wakes that waiter. The caller does so after the unlock, as a waker is the user's code.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn pass(self, stripe: &mut Stripe, at: usize, now: u64) -> Option<WakeOnDrop> {
         let Stripe { queues, waiters, alarm, .. } = stripe;
         let queue = &mut queues[at];
@@ -700,7 +700,7 @@ impl<'a> CellQueue<'a> {
     ///
     /// The lease must be valid for more than `margin`. `hold` stores and publishes it, and returns `false` if the request
     /// was ended meanwhile.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn collect(
         self,
         ticket: u32,

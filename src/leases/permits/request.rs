@@ -133,12 +133,12 @@ impl<K: Key> Holder<K> {
 
 // For the private holder of a `KeyedRwLock`.
 impl<K: Key> Holder<K> {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn read_lock(&self, key: K) -> AcquireLock<K> {
         AcquireLock(PendingPermit::new(self.state(), key, Role::Shared(0)))
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn write_lock(&self, key: K) -> AcquireLock<K> {
         AcquireLock(PendingPermit::new(self.state(), key, Role::Exclusive))
     }
@@ -193,7 +193,7 @@ enum Sent<K: Key> {
 }
 
 impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn new(holder: &HolderState<K>, key: K, role: Role) -> Self {
         match holder.permit_holder().map_or_else(|| create_permit_holder(holder), Ok) {
             Ok(permit_holder) => Self {
@@ -205,13 +205,13 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
         }
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn failed(error: AcquireError) -> Self {
         Self { unsent: None, sent: Some(Box::new(Sent::Failed(error))), limits: UNLIMITED }
     }
 
     /// Makes the first attempt.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn start(
         (holder, key, role): (Arc<HolderState<K>>, K, Role),
     ) -> Result<Tenure<K>, (Tenure<K>, FirstTry)> {
@@ -253,7 +253,7 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
         }))
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn wait(self, remaining: impl FnOnce(Duration) -> Duration) -> Granted<K> {
         let Self { unsent, sent, limits } = self;
         let Some(unsent) = unsent else { return Self::park(sent, limits.timeout) };
@@ -287,7 +287,7 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
         }
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
         if let Some(unsent) = self.unsent.take() {
             let (tenure, tried) = match Self::start(unsent) {
@@ -399,13 +399,13 @@ request! {
 pub struct AcquireLock<K: Key>(PendingPermit<K, true>);
 
 impl<K: Key> AcquireLock<K> {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn set_limits(&mut self, timeout: Option<Duration>, max_waiters: MaxWaiters) {
         self.0.limits.timeout = timeout;
         self.0.limits.max_waiters = max_waiters;
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn wait_for_lock(
         self,
         remaining: impl FnOnce(Duration) -> Duration,
@@ -413,7 +413,7 @@ impl<K: Key> AcquireLock<K> {
         self.0.wait(remaining).map(|(lease, _)| LockLease::new(lease))
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn poll_for_lock(
         &mut self,
         cx: &mut Context<'_>,

@@ -72,7 +72,7 @@ impl<S: HasHolders> Anchored<S, Anchors<S>> {
     }
 
     /// Takes the spare of the calling thread's anchor. Nothing else refers to it.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn take_spare(&self) -> Option<Arc<S::Holder>> {
         // A load and a store suffice: only the anchor's thread takes the spare, and other threads only replace a null.
         let anchor = self.owner.by_thread.get()?;
@@ -91,7 +91,7 @@ impl<S: HasHolders> Anchored<S> {
     /// # Safety
     ///
     /// No other `Arc` or `Weak` refers to the holder.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) unsafe fn give_back(holder: Arc<S::Holder>) {
         let (null, holder) = (ptr::null_mut(), Arc::into_raw(holder));
         // SAFETY: the holder keeps its anchor alive. After a successful CAS, the last handle may free both at any moment.
@@ -130,7 +130,7 @@ impl<S: HasHolders, O> Anchored<S, O> {
     /// # Safety
     ///
     /// `owner` keeps the state alive.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     unsafe fn kept_by<P>(&self, owner: Arc<P>) -> Anchored<S, P> {
         // SAFETY: by the contract, and the copy is never dropped.
         Anchored { state: unsafe { ptr::read(&self.state) }, owner }
@@ -140,7 +140,7 @@ impl<S: HasHolders, O> Anchored<S, O> {
 impl<S: HasHolders, O> Deref for Anchored<S, O> {
     type Target = Arc<S>;
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn deref(&self) -> &Self::Target {
         &self.state
     }

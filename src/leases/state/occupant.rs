@@ -49,13 +49,13 @@ pub(crate) enum Standing {
 }
 
 impl<K: Key> LeasesState<K> {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(in crate::leases) fn index(&self) -> &Index {
         self.index.as_ref().expect("only leases with an index have cells")
     }
 
     /// Returns the queue of a cell.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn queue_of(self: &Arc<Self>, cell: Cell) -> CellQueue<'_> {
         self.queues.get().unwrap_or_else(|| self.create_queues()).of_cell(self.index(), cell)
     }
@@ -87,7 +87,7 @@ impl<K: Key> LeasesState<K> {
     }
 
     /// Takes steps 1 and 2. Returns the value of a cell, and what its slot has now, which may be another request.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn read_cell(
         &self,
         cell: Cell,
@@ -172,7 +172,7 @@ impl<K: Key> LeasesState<K> {
     }
 
     /// Visits a cell for a scan. Returns when its occupant needs the next visit, if it needs one.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn visit_cell(&self, cell: Cell, now: u64) -> Option<Revisit> {
         let (_, found) = self.read_cell(cell, IfClaimed::Ignore)?;
 
@@ -219,7 +219,7 @@ impl<K: Key> LeasesState<K> {
 }
 
 /// Asks for a visit by the first tick at which a lease can be reclaimed.
-#[inline(always)]
+#[cfg_attr(not(debug_assertions), inline(always))]
 fn revisit_at_expiry<K: Key>(tenure: &Tenure<K>, lease: &IndexedLease, now: u64) -> Revisit {
     let expired = lease.deadline.load().time().max(now) + 1;
     Revisit::by(now, expired, tenure.holder.terms.granted_ticks)

@@ -113,7 +113,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
     /// replaced first: then the token may be larger than its successor's.
     ///
     /// Never panics, as the request may have left its queue already. If a key panics, the request asks again.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn grant_for(&self, own: &Tenure<K>, handle: Handle) -> Option<Grant> {
         let index = own.holder.leases.index.as_ref().zip(own.counted());
         let token = index.map(|(index, counted)| index.draw_for_counted(counted));

@@ -43,7 +43,7 @@ struct Level {
 
 impl Level {
     /// Returns whether the next item is one whose delay has ended.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn is_delayed_next(&self, horizon: u64) -> bool {
         self.delayed.first().is_some_and(|delayed| {
             delayed.tick <= horizon && self.immediate.first().is_none_or(|other| delayed < other)
@@ -52,7 +52,7 @@ impl Level {
 }
 
 impl Backlog {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn horizon(&self) -> u64 {
         self.horizon
     }
@@ -64,12 +64,12 @@ impl Backlog {
     }
 
     /// Returns whether any item was added with a delay.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn has_delayed(&self) -> bool {
         self.delayed > 0
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn has_ready(&self) -> bool {
         self.immediate > 0
             || self.has_delayed() && self.first_delay().is_some_and(|end| end <= self.horizon)
@@ -137,7 +137,7 @@ impl Backlog {
     }
 
     /// Removes the first ready item of the highest priority, and returns its entry.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn pop(&mut self) -> Option<usize> {
         for level in &mut self.levels {
             if level.is_delayed_next(self.horizon) {

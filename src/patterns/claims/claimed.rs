@@ -67,7 +67,7 @@ pub(super) struct Claimed<K: Key> {
 }
 
 impl<K: Key> Claimed<K> {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn new(number: u64, asker: Asker, term: u64, due: u64) -> Self {
         Self {
             number,

@@ -182,7 +182,7 @@ impl<K: Key, T> Next<K, T> {
     }
 
     /// Asks for an item, and does not wait. `None`: there is none, and the request may wait.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn begin(
         &mut self,
         may_ask: impl FnMut(&mut State<K, T>) -> bool,
@@ -199,7 +199,7 @@ impl<K: Key, T> Next<K, T> {
 
     /// Asks for an item. With a waker, the request waits in line if there is none. `may_ask` runs first under the same
     /// lock, and leaves the request pending by returning `false`.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn ask(
         &mut self,
         waker: &mut Option<Waker>,
@@ -237,7 +237,7 @@ impl<K: Key, T> Next<K, T> {
     }
 
     /// Claims an item that was reserved for this request. `None`: it cannot be claimed now.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn claim(&mut self, reserved: Reserved<K, T>) -> Option<Result<Claim<K, T>, NextError>> {
         let worker = self.worker.take().expect(OVER);
         // If anything fails or panics from here on, the item goes back.

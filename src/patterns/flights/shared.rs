@@ -71,7 +71,7 @@ impl<K: Key, T> Stripe<K, T> {
         FlightId { hash, index }
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn change<R>(&mut self, id: FlightId, change: impl FnOnce(&mut Flight<K, T>) -> R) -> R {
         let flight = &mut self.flights[id.index];
         self.open -= usize::from(flight.is_open());
@@ -128,7 +128,7 @@ impl<K: Key, T> Shared<K, T> {
     }
 
     /// Changes a flight under its lock, and removes it if no caller is left. Returns `None` if it is gone.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn update<R>(
         &self,
         id: FlightId,

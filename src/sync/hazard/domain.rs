@@ -35,7 +35,7 @@ impl Domain {
 
     /// Announces an address until the result is dropped. The caller then checks, with a sequentially consistent load, that
     /// the memory is still linked. Only then is it protected.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn protect(&self, address: *const ()) -> Protection<'_> {
         match self.own.get() {
             Some(own) if own.own_address().is_null() => {
@@ -82,7 +82,7 @@ impl Domain {
 pub(crate) struct Protection<'a>(&'a Hazard);
 
 impl Drop for Protection<'_> {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn drop(&mut self) {
         self.0.clear();
     }

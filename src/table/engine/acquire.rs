@@ -42,7 +42,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     ///
     /// `lease` makes the result from the handle. On the fast path both are made in registers, where a result that is
     /// returned through memory would cost as much as the exchange.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn acquire<Q, L>(
         &self,
         key: &Q,
@@ -159,7 +159,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     ///
     /// Also returns the time from which the term counts, which is after the key was compared and cloned. That takes no
     /// time for integers, so their callers have read the clock already.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn find_or_insert_once<'g, Q>(
         &'g self,
         hash: Hash,
@@ -192,7 +192,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Grants a slot that was found under a pin, if one CAS can.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn grant_pinned(
         &self,
         found: SlotRef<'_, K>,
@@ -270,7 +270,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Grants a resource that was looked up before.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn acquire_at(
         &self,
         key: &K,

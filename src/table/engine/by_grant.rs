@@ -51,7 +51,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Finds the lease of a grant without a pin, if it is valid and not being revoked.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn peek_lease(&self, id: GrantId) -> Option<PeekedLease<'_, K>> {
         let page = self.peek(id.hash);
         // Read here, the clock overlaps with the cache miss on the page.
@@ -72,7 +72,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Renews a lease without a pin. Returns `None` if the slow path must decide.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn renew_peeked(&self, id: GrantId, ticks: u64) -> Option<()> {
         let PeekedLease { peek, page, slot, word, time } = self.peek_lease(id)?;
         // Both are below 2^63.
@@ -91,7 +91,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Releases a lease without a pin. Returns `None` if the slow path must decide.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn release_peeked(&self, id: GrantId) -> Option<()> {
         // A report clones the key, which needs a pin. A subscription that begins after this sets the waited bit.
         if self.events.emits(EndCause::Released) {

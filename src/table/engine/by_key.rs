@@ -23,12 +23,12 @@ pub(crate) trait Locate<K>: Copy {
 
 /// Finds the slot by comparing keys.
 impl<K: Borrow<Q>, Q: Eq + ?Sized> Locate<K> for (Hash, &Q) {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn hash(self) -> Hash {
         self.0
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn search(self, page: &Page<K>, pinned: &Pinned) -> Option<(usize, Word)> {
         page.search(self.0, self.1, pinned)
     }
@@ -62,13 +62,13 @@ pub(crate) enum LaterDeadline {
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Hashes a key.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn locate<'k, Q: core::hash::Hash + ?Sized>(&self, key: &'k Q) -> (Hash, &'k Q) {
         (Hash::of(&self.hasher, key), key)
     }
 
     /// Hashes a key that is probably new, and prefetches the slots up to an unused one, where its search ends.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn locate_new(&self, key: &K) -> Hash {
         let hash = Hash::of(&self.hasher, key);
         let below_shard = hash.below_shard(self.limits.shard_bits);
@@ -77,7 +77,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Returns a slot that is not frozen. Unlike `Shard::find`, it reads the clock only to finish a page replacement.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn find_slot<'g>(
         &'g self,
         at: impl Locate<K>,

@@ -77,7 +77,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// 2. Exchange the word. If that succeeds, the page was in use, and what was read of it belongs to the word: no
     ///    word's value comes back, and the time of a draft is beyond every tick.
     /// 3. Store the holder. The hazard pointer keeps the page from another life until this is done.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn grant_peeked(
         &self,
         found: SlotRef<'_, K>,
@@ -94,7 +94,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     ///
     /// The holder and the deadline are read between two looks at the word. If it is the same, they belong to it
     /// (invariant P4).
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn refuse_peeked(&self, found: SlotRef<'_, K>, request: Request) -> Option<Refusal> {
         let SlotRef { page, slot, word, .. } = found;
         if !word.is_plainly_leased() {
@@ -107,7 +107,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Counts a refusal and makes the error. Inlined, so that the error is made where it is returned.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn refused(
         &self,
         Refusal { holder, token, ticks }: Refusal,
@@ -120,7 +120,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
     /// Exchanges the word of a grantable slot for a lease, in one attempt. Returns `None` if the slot has changed, is
     /// dead, or its page is a draft or too old for the deadline.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn grant_vacant(&self, found: SlotRef<'_, K>, request: Request) -> Option<NewGrant> {
         let SlotRef { page, slot, word, .. } = found;
         let since = page.time_ahead(request.now)?;
@@ -136,7 +136,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Finishes a grant whose exchange succeeded: stores the holder, and makes the handle.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn finish_grant(
         &self,
         found: SlotRef<'_, K>,
@@ -202,7 +202,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
     /// Makes sure that the sweeper looks at a lease that was just granted when the lease is over. The caller has the
     /// page pinned or protected.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn schedule_expiration(&self, page: &Page<K>, deadline: u64) {
         if !self.is_expiration_scheduled(page, deadline) {
             self.due_pages.add(page, past(deadline));
@@ -210,7 +210,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Returns whether the sweeper looks at a page when a lease with this deadline is over.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn is_expiration_scheduled(&self, page: &Page<K>, deadline: u64) -> bool {
         !page.due.is_after(past(deadline))
     }
@@ -322,7 +322,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
     /// Returns when a lease begins and ends that is granted now, in ticks of the page. If the page's base is too old
     /// for the end, replaces the page and returns `None`: the caller goes on in its successor.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn term_in(
         &self,
         page: &Page<K>,

@@ -126,7 +126,7 @@ struct GrantedWaiter {
 
 impl<K: Key> Shard<K> {
     /// Hands what is in a waited word to the first waiter, or makes the slot vacant if all waiters have left.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn hand_over<S: BuildHasher>(
         &self,
         found: &SlotRef<'_, K>,
@@ -206,7 +206,7 @@ impl<K: Key> Shard<K> {
         if recorded { Then::Nothing } else { Then::RecordInCopy(id) }
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn hand_over_locked<S>(
         &self,
         found: &SlotRef<'_, K>,

@@ -35,21 +35,21 @@ use crate::table::store::word::{Cause, DEADLINE_MAX, RenewStep, State, Word};
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Returns the page and the slot in which the lease was last seen.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn deref<'a>(&'a self, handle: &Handle) -> (&'a Page<K>, &'a Slot<K>) {
         // SAFETY: handles are used with the table that made them, which `self` keeps.
         unsafe { handle.at().get() }
     }
 
     /// Returns how long the lease is still valid, or why it is over.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn check(&self, handle: &Handle) -> Result<Valid, Lost> {
         self.check_fast(handle).map_or_else(|| self.check_slow(handle.id, Some(handle)), Ok)
     }
 
     /// Checks a lease in the slot in which its handle last saw it. Returns `None` if that is not enough: the lease is
     /// over, or it has moved or changed.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn check_fast(&self, handle: &Handle) -> Option<Valid> {
         let (page, slot) = self.deref(handle);
         // In this order, as a renewal after the reading of the clock would leave more than a term.
@@ -111,13 +111,13 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     ///
     /// The fast path does not read the clock: if the exchange from the lease's own word succeeds, no other holder was
     /// granted the resource meanwhile.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn release(&self, handle: &Handle) -> Result<(), Lost> {
         self.release_as(handle, Handle::id)
     }
 
     /// Like [`release`](Self::release). `id` returns the grant's identity in this table.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn release_as(
         &self,
         handle: &Handle,
@@ -144,7 +144,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Releases a lease in the slot in which its handle last saw it. Returns `false` if the slow path must decide.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn release_fast(&self, handle: &Handle) -> bool {
         let (page, slot) = self.deref(handle);
         let Some(peek) = self.stripes.begin_peek(page) else { return false };

@@ -85,7 +85,7 @@ where
         self.find_by(hash, ctx, |page| page.search_identity(hash, identity))
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn find_by<'g, S>(
         &self,
         hash: Hash,
@@ -166,7 +166,7 @@ where
 
     /// Takes steps 3 to 5 for a caller that has taken steps 1 and 2 and cloned the key, without running the key's code.
     /// Returns `None` if anything interferes: the caller continues with [`find_or_insert`](Self::find_or_insert).
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn try_insert<'g, Q, S>(
         &self,
         seen: InsertionWord,
@@ -193,7 +193,7 @@ where
 
     /// Repeats an insertion whose announcement has failed, with the same slot. Giving that back would use up a stamp,
     /// and its next key would skip probation.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn retry_claim<'g, Q, S>(
         &self,
         claimed: ClaimedSlot<'g, K>,
@@ -211,7 +211,7 @@ where
 
     /// Hands an announced slot to the table, and schedules a sweep that evicts the key if it is idle after two
     /// retentions. `time` is the page's time.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn finish_insertion<'g, S>(
         &self,
         claimed: ClaimedSlot<'g, K>,
@@ -313,7 +313,7 @@ pub(crate) struct NewKey<'g, K> {
 
 impl<'g, K: 'static> NewKey<'g, K> {
     /// Claims a free slot and writes the key into it. Returns `None` if the page is full.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn claim(self, identity: u64, time: u64, waited: bool) -> Option<ClaimedSlot<'g, K>> {
         let Self { page, free, hash, key, reserved } = self;
         let index = page.claim(hash, free, time, waited)?;

@@ -28,7 +28,7 @@ const CHURN_INSERTIONS_MAX: usize = SLOTS - SLOTS / 6;
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Returns whether a page with this insertion word is replaced before it takes another key.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn has_churned(&self, seen: InsertionWord) -> bool {
         seen.count() >= CHURN_INSERTIONS_MAX && self.admission.is_evicting()
     }
@@ -36,7 +36,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Inserts a key into the page of `peek`, and grants it. That may be any page of the table, in any state.
     ///
     /// Returns `None` if anything interferes. The key may have been inserted by then, and the caller goes on under a pin.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn grant_new<Q>(
         &self,
         page: &Page<K>,

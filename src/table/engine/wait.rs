@@ -142,7 +142,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Returns what has become of a task that waits. If it still waits, `waker` wakes it from now on.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn poll_outcome(&self, hash: Hash, ticket: Ticket, waker: &Waker) -> WaitOutcome {
         let mut queues = self.shard(hash).queues.lock();
         if let Some(stored) = queues.signal(ticket) {

@@ -69,7 +69,7 @@ impl<K> Directory<K> {
         Self { newest: AtomicPtr::new(array.into_raw()), shortcut }
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn array(&self) -> Array<K> {
         // Acquire: pairs with the Release of `double`, so that this thread sees the array filled.
         let newest = self.newest.load(Ordering::Acquire);
@@ -78,7 +78,7 @@ impl<K> Directory<K> {
     }
 
     /// Returns the entry of a hash in the newest array.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn find(&self, below_shard: u64) -> &array::PageEntry<K> {
         // SAFETY: arrays are freed when the directory is dropped.
         unsafe { self.array().entry(below_shard) }
@@ -89,7 +89,7 @@ impl<K> Directory<K> {
     ///
     /// If the directory has so many pages that this one may not be in the cache, also prefetches what a search for the
     /// hash looks at.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn peek(&self, below_shard: u64, hash: Hash) -> &Page<K> {
         let array = self.array();
         // SAFETY: arrays are freed when the directory is dropped.
@@ -118,7 +118,7 @@ impl<K> Directory<K> {
 
     /// Returns the page of a hash, which the pin protects from now on. It may have been replaced: then it has
     /// successors.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn page<'g>(&self, below_shard: u64, pinned: &'g Pinned) -> &'g Page<K> {
         match self.try_page(below_shard, |page| pinned.protect(page)) {
             // SAFETY: the pin protects the page.
@@ -129,7 +129,7 @@ impl<K> Directory<K> {
 
     /// Passes the page of a hash to `protect`, which announces it in a hazard pointer. Returns the page if it is
     /// protected now, and `None` if its entry has changed or moved.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn try_page(
         &self,
         below_shard: u64,

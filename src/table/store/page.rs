@@ -69,7 +69,7 @@ impl Hash {
 
 /// Prefetches a page's header and the two cache lines in which a search for the hash begins, while the caller reads the
 /// clock and pins itself.
-#[inline(always)]
+#[cfg_attr(not(debug_assertions), inline(always))]
 pub(crate) fn prefetch_home<K>(page: *const Page<K>, hash: Hash) {
     prefetch(page);
     let home = page.wrapping_byte_add(Page::<K>::offset_of(hash.home()));
@@ -143,7 +143,7 @@ impl<K> Page<K> {
     /// # Safety
     ///
     /// `index` is below [`SLOTS`].
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) unsafe fn slot_at(&self, index: usize) -> &Slot<K> {
         debug_assert!(index < SLOTS);
         // SAFETY: by the contract the index is below the number of slots.
@@ -151,7 +151,7 @@ impl<K> Page<K> {
     }
 
     /// Returns the offset of a slot within a page, in bytes.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) const fn offset_of(index: usize) -> usize {
         core::mem::offset_of!(Self, slots) + index * size_of::<Slot<K>>()
     }
@@ -168,7 +168,7 @@ impl<K> Page<K> {
     }
 
     /// Prefetches the slots that a search for an absent key typically passes in a well-filled page.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn prefetch_probe(&self, hash: Hash) {
         let slots_per_line = (64 / size_of::<Slot<K>>()).max(1);
         for step in (0..SLOTS / 4).step_by(slots_per_line) {
@@ -192,7 +192,7 @@ impl<K> Page<K> {
 
     /// Returns the page's time at a tick of the clock. Returns `None` for a draft, and if the clock has stepped back to
     /// before the floor. The caller has loaded the word before, and exchanges it afterwards.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn time_ahead(&self, now: u64) -> Option<u64> {
         // Acquire, both: the caller's exchange comes after them. If they are of a later life, it fails.
         let base = self.base.load(Ordering::Acquire);
@@ -235,7 +235,7 @@ impl<K> Page<K> {
     /// the floor. Returns `None` if that tick is past, and for a draft.
     ///
     /// The processor can do everything except one subtraction before the clock is read.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn ticks_until(&self, tick: u64, now: u64) -> Option<u64> {
         // Acquire, both: as in `time`.
         let base = self.base.load(Ordering::Acquire);
@@ -260,7 +260,7 @@ impl<K> Page<K> {
 
     /// Returns whether a tick belongs to this life of the page, and the page is no draft. The caller has loaded the
     /// word before, and exchanges it afterwards.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn is_of_life(&self, tick: u64) -> bool {
         // Acquire: a draft's floor is later than every tick, and the mark is cleared only after the words of that life
         // were stored. So a thread that finds the floor of a later life finds those words, too, and its exchange fails.
@@ -279,7 +279,7 @@ impl<K> Page<K> {
     }
 
     /// Raises `top` for a deadline. Returns `false` if the page is too old for it.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn try_raise_top(&self, deadline: u64) -> bool {
         // `top` never exceeds `DEADLINE_MAX`, so for most deadlines this is the only comparison.
         if deadline > self.top() {
@@ -340,13 +340,13 @@ impl<K> Page<K> {
     ///
     /// With `u64` keys two slots share a cache line. The search goes from the home's line to the next ones, and looks
     /// at both slots of a line; first at the left one if the home is a left one, and else at the right one.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn probe(&self, hash: Hash) -> impl Iterator<Item = (usize, &Slot<K>)> {
         self.probe_from(hash, hash.home())
     }
 
     /// Returns all slots in the order of [`probe`](Self::probe), starting at the index `first`.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn probe_from(&self, hash: Hash, first: usize) -> impl Iterator<Item = (usize, &Slot<K>)> {
         assert!(first < SLOTS);
         let odd = hash.home() & 1;
@@ -367,7 +367,7 @@ impl<K> Page<K> {
     /// Returns the index of the key's slot, and its word. Dead slots do not count.
     ///
     /// `None` means that at some time during the search the key was not in the page.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn search<Q>(&self, hash: Hash, key: &Q, _pinned: &Pinned) -> Option<(usize, Word)>
     where
         K: Borrow<Q>,
@@ -379,7 +379,7 @@ impl<K> Page<K> {
 
     /// Searches like [`search`](Self::search), and on a miss also returns where to insert the key. This is step 2 of
     /// an insertion.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn search_to_insert<Q>(
         &self,
         hash: Hash,
@@ -419,7 +419,7 @@ impl<K> Page<K> {
     ///
     /// The result counts only if the caller then exchanges the word, or finds it unchanged. At the home, the word may
     /// be unpublished or dead. A key behind a slot that is just being claimed may be missed.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn peek<Q>(&self, hash: Hash, key: &Q) -> Option<(usize, &Slot<K>, Word)>
     where
         K: Borrow<Q> + 'static,
@@ -453,7 +453,7 @@ impl<K> Page<K> {
     }
 
     /// Returns the first published slot with this hash that `matches`, and is not dead.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn search_by(&self, hash: Hash, matches: impl Fn(&Slot<K>) -> bool) -> Option<(usize, Word)> {
         for (index, slot) in self.probe(hash) {
             if let Some(word) = slot.find(hash, &matches) {
@@ -470,7 +470,7 @@ impl<K> Page<K> {
     /// Returns the index of the first slot that has the tag of a hash. Nearly always, that is the slot of its key.
     ///
     /// The result is only a hint: another key may have the tag, and the key may be in the page although this misses it.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn first_with_tag(&self, hash: Hash) -> Option<usize> {
         for (index, slot) in self.probe(hash) {
             match slot.identity() {
@@ -502,7 +502,7 @@ impl<K> Page<K> {
     /// Searches for an identity without a pin, and returns its slot and word. It may miss one that is in the page.
     ///
     /// The result counts only if the caller then exchanges the word, or finds it unchanged.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn peek_identity(&self, hash: Hash, identity: u64) -> Option<(&Slot<K>, Word)> {
         for (_, slot) in self.probe(hash) {
             // The word first, so that the identity belongs to it (invariant P4).
@@ -545,7 +545,7 @@ impl<K> Page<K> {
     ///
     /// The result counts only if the caller then claims the slot from that very word. As the word has the floor in it,
     /// all that was read after the floor is then of one life (invariant P4).
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn peek_unused(
         &self,
         hash: Hash,

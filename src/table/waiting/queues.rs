@@ -129,7 +129,7 @@ impl Queues {
     }
 
     /// Puts a waiter at the end of the queue of a slot.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn push(
         &mut self,
         identity: u64,
@@ -206,7 +206,7 @@ impl Queues {
 
     /// Returns the first waiter for the resource in a slot. If the slot has no waiters, returns the first one in the
     /// orphan that the slot was made for.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn first(&self, identity: u64, orphan: Option<Serial>) -> Option<FirstWaiter> {
         let own = self.find(identity).filter(|&queue| self.queues[queue].len > 0);
         let index = own.or_else(|| self.orphans[self.find_orphan(orphan?)?].queue.into())?;
@@ -219,13 +219,13 @@ impl Queues {
     }
 
     /// Takes the first waiter out of its queue, and gives it its lease. Returns the signal that wakes it.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn grant(&mut self, first: FirstWaiter, handle: Handle) -> Waker {
         self.finish(self.queues[first.queue].first, Ok(handle))
     }
 
     /// Takes a waiter out of its queue, and stores its outcome. Returns its signal.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn finish(&mut self, index: u32, outcome: WaitOutcome) -> Waker {
         let Waiter { queue, previous, next, signal, .. } = self.waiters.finish(index, outcome);
         let queue = &mut self.queues[queue as usize];
@@ -257,7 +257,7 @@ impl Queues {
     }
 
     /// Removes a waiter that has an outcome. Its signal was taken out when it was woken.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn collect(&mut self, ticket: Ticket) -> WaitOutcome {
         let outcome = self.waiters.remove(ticket.0);
         if self.waiters.is_empty() && self.waiters.capacity() > KEPT_WAITERS {

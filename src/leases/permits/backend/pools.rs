@@ -25,13 +25,13 @@ impl Address {
         Self { hash: Hash::from_bits(place.queue), is_permit: matches!(role, Role::Permit(_)) }
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn shard(self) -> u16 {
         (self.hash.bits() >> 48) as u16
     }
 
     /// Returns the hash for the shard's index, whose top bit keeps a key's two pools apart.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn index_hash(self) -> u64 {
         self.hash.bits() & u64::MAX >> 1 | u64::from(self.is_permit) << 63
     }
@@ -48,7 +48,7 @@ pub(super) enum PoolKey<K> {
 impl<K> Deref for PoolKey<K> {
     type Target = K;
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn deref(&self) -> &K {
         match self {
             Self::Standard(key) => key,
@@ -82,7 +82,7 @@ struct Crowd {
 
 impl<K> Pool<K> {
     /// Returns a slot for one more holder if there is room. Ignores the queue. The caller adds the grant.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn admit(&mut self, role: Role) -> Option<u16> {
         Some(match role {
             Role::Permit(last) => self.take_slot(last)?,
@@ -95,7 +95,7 @@ impl<K> Pool<K> {
         })
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn take_slot(&mut self, last: u16) -> Option<u16> {
         if let Some(crowd) = &mut self.crowd {
             // The first candidate fits, unless callers disagree on the limit.
@@ -109,7 +109,7 @@ impl<K> Pool<K> {
     }
 
     /// Frees the slot of a holder.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn vacate(&mut self, slot: u16) {
         self.has_writer = false;
         if self.unused == u32::from(slot) + 1 {
@@ -123,7 +123,7 @@ impl<K> Pool<K> {
         self.newest_grant != NONE
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn has_waiters(&self) -> bool {
         self.crowd.as_ref().is_some_and(|crowd| !crowd.queue.is_empty())
     }
@@ -171,7 +171,7 @@ impl<K> Pools<K> {
     }
 
     /// Returns the position of the pool for a key whose `Eq` may run under the lock.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn find_standard(&self, at: Address, key: &K) -> Option<usize>
     where
         K: Eq,
@@ -185,7 +185,7 @@ impl<K> Pools<K> {
     }
 
     /// Adds a pool for a key that has none, and returns its position.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn insert(&mut self, at: Address, key: PoolKey<K>) -> usize {
         let is_permit = at.is_permit;
         let pool = Pool {
@@ -208,7 +208,7 @@ impl<K> Pools<K> {
 
     /// Removes a pool that has lost its last holder, and returns its key. The inline pool stays until it is replaced, so
     /// that a recurring key is not cloned again.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn retire(&mut self, index: usize) -> Option<PoolKey<K>> {
         // A crowd would hand out its slots in another order than a new pool.
         let stays = index == INLINE && self[index].crowd.is_none();
@@ -238,7 +238,7 @@ impl<K> Pools<K> {
 impl<K> Index<usize> for Pools<K> {
     type Output = Pool<K>;
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn index(&self, at: usize) -> &Pool<K> {
         match &self.inline {
             Some(pool) if at == INLINE => pool,
@@ -248,7 +248,7 @@ impl<K> Index<usize> for Pools<K> {
 }
 
 impl<K> IndexMut<usize> for Pools<K> {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn index_mut(&mut self, at: usize) -> &mut Pool<K> {
         match &mut self.inline {
             Some(pool) if at == INLINE => pool,

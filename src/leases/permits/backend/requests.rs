@@ -44,7 +44,7 @@ pub(crate) fn source<K: Key>(
 
 impl<K: Key> PermitTable<K> {
     /// Hashes a key. If the leases have an index, the lower half is the key's `KeyHash`.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn hash(&self, leases: &LeasesState<K>, key: &K) -> Hash {
         let Some(index) = &leases.index else { return self.table.hash(key) };
         let KeyHash(hash) = index.hash(key);
@@ -53,14 +53,14 @@ impl<K: Key> PermitTable<K> {
         Hash::from_bits(u64::from(hash.wrapping_mul(0x9E37_79B9)) << 32 | u64::from(hash))
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn address(&self, own: &Tenure<K>) -> Address {
         let hash = self.hash(&own.holder.leases, &own.key);
         Address { hash, is_permit: matches!(own.role(), Role::Permit(_)) }
     }
 
     /// Gives a grant its token, and returns it for its holder. The caller [announces](Self::announce) it.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn collect(&self, own: &Tenure<K>, shard: &mut Shard<K>, at: Address, index: usize) -> Grant {
         // From the same source as the tokens of plain leases.
         let token = match &own.holder.leases.index {
@@ -75,7 +75,7 @@ impl<K: Key> PermitTable<K> {
     }
 
     /// Orders the key's later plain leases after a grant. Call it without the lock, as it compares keys.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn announce(&self, own: &Tenure<K>, at: Address, lease: &Grant) {
         if own.holder.leases.index.is_none() {
             self.table.raise_tokens(at.hash, &own.key, lease.token());
@@ -138,7 +138,7 @@ impl<K: Key> PermitTable<K> {
     }
 }
 
-#[inline(always)]
+#[cfg_attr(not(debug_assertions), inline(always))]
 fn request<K: Key>(own: &Tenure<K>) -> PermitRequest {
     let terms = &own.holder.terms;
     PermitRequest {

@@ -56,7 +56,7 @@ enum Stage {
 }
 
 impl PermitEntry {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn is_revoked(&self) -> bool {
         self.stage == Stage::Revoked
     }
@@ -68,7 +68,7 @@ impl PermitEntry {
     }
 
     /// Returns the deadline, or 0 if the lease cannot be renewed.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn renewable_until(&self) -> u64 {
         if self.is_revoked() || self.is_expired { 0 } else { self.deadline }
     }
@@ -183,7 +183,7 @@ impl<K: Clone> Shard<K> {
     }
 
     /// Grants a new request if there is room and nobody waits. Returns the index of the grant.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn try_grant(
         &mut self,
         pool: usize,
@@ -194,7 +194,7 @@ impl<K: Clone> Shard<K> {
     }
 
     /// Grants a request if there is room, even if others are queued.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn grant(&mut self, pool: usize, request: PermitRequest, now: u64) -> Option<usize> {
         let (found, PermitRequest { id, role, term, margin }) = (&mut self.pools[pool], request);
         let (slot, deadline, older) =
@@ -223,7 +223,7 @@ impl<K: Clone> Shard<K> {
     }
 
     /// Returns the grant of a lease, unless it was released or reclaimed.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn find(&mut self, lease: &PermitGrant) -> Option<(&mut PermitEntry, &mut Stats)> {
         // The index may have gone to another key, whose tokens can be the same. The id is the lease's own until its drop.
         let is_it =
@@ -243,7 +243,7 @@ impl<K: Clone> Shard<K> {
 
     /// Releases a live grant for which nobody waits, and returns a key to drop after the lock, if any. Returns `None`
     /// if nothing has changed.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn try_release(&mut self, lease: &PermitGrant) -> Option<Option<PoolKey<K>>> {
         let pool = self.find(lease).filter(|(it, _)| !it.is_expired)?.0.pool;
         if self.pools[pool].has_waiters() {
@@ -255,7 +255,7 @@ impl<K: Clone> Shard<K> {
     }
 
     /// Removes a grant. Returns its pool, which the caller [serves](Self::serve) next.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn remove(&mut self, index: usize) -> usize {
         let PermitEntry { pool, slot, older, newer, stage, .. } = self.grants.remove(index);
         let found = &mut self.pools[pool];
@@ -407,7 +407,7 @@ impl<K: Clone> Shard<K> {
     }
 
     /// Makes sure that a grant is checked no later than just after `deadline`.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn check_by(&mut self, index: usize, deadline: u64) {
         let chunk = index / CHUNK;
         if self.check_at.get(chunk).is_none_or(|at| deadline < *at) {
@@ -427,7 +427,7 @@ impl<K: Clone> Shard<K> {
         }
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn first_check(&self) -> u64 {
         self.checks.peek().map_or(NEVER, |Reverse((at, _))| *at)
     }

@@ -61,7 +61,7 @@ impl<K: Key> Drop for Pin<'_, K> {
 }
 
 impl<K: Key> Lookup<'_, K> {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn or_insert(&mut self, shard: &mut Shard<K>, at: Address, key: &K) -> usize {
         if let Some(pool) = self.pool {
             return pool;
@@ -83,13 +83,13 @@ impl<K: Key> PermitTable<K> {
         self.own.upgrade().expect("the caller has a reference")
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn lock(&self, number: u16) -> impl DerefMut<Target = Shard<K>> {
         self.shards[usize::from(number) % self.shards.len()].lock()
     }
 
     /// Locks a key's shard and looks for its pool. If the caller `inserts`, the result can make a missing one.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn find(
         &self,
         at: Address,
@@ -142,14 +142,14 @@ impl<K: Key> PermitTable<K> {
     }
 
     /// Returns whether a holder may rely on this copy of its deadline.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn trusts(&self, deadline: u64) -> bool {
         // Relaxed: as in `update`.
         deadline > self.distrusted_until.load(Ordering::Relaxed)
     }
 
     /// Makes sure that the sweeper comes for the shard's first check.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn arm(&self, number: u16, shard: &mut Shard<K>) {
         if shard.first_check() < shard.timer.tick() - 1 {
             self.set_timer(number, shard);

@@ -33,7 +33,7 @@ pub(crate) struct EndedAt(Option<u64>);
 impl<K: Key> Tenure<K> {
     /// Ends a valid lease as released with one CAS, if nothing watches it. The caller then calls
     /// [`release_at`](Self::release_at) with the result. `None`: nothing has changed, and it uses [`end`](Self::end).
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn try_end_unwatched(&self) -> Option<EndedAt> {
         let state = self.state();
         if !state.ends_with_one_cas() {
@@ -56,7 +56,7 @@ impl<K: Key> Tenure<K> {
 
     /// Ends a lease as expired with that same CAS, if the index has reclaimed it and nothing watches it. That leaves nothing
     /// to release. Returns `false` if nothing has changed.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn try_end_reclaimed(&self) -> bool {
         let state = self.state();
         if !state.ends_with_one_cas() {
@@ -103,7 +103,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Like [`release`](Self::release), for a caller that may have read the clock.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn release_at(&self, EndedAt(now): EndedAt) {
         let lease = self.lease();
         match (lease.indexed(), now) {
@@ -174,7 +174,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Drops the reference of the request's future or of the lease, which has left nothing in the table.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn leave(self) {
         if let Some(shared) = self.drop_if_unique() {
             shared.leave_shared();
@@ -202,7 +202,7 @@ impl<K: Key> Tenure<K> {
 impl<K: Key> Tenure<K> {
     /// Ends an indexed lease in the index, and hands its cell to the first waiter. Returns `false` if it is not in the index,
     /// or gets or loses its queue meanwhile.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn try_end_in_index(
         &self,
         lease: &IndexedLease,

@@ -33,7 +33,7 @@ const NO_DEADLINE: u64 = u64::MAX;
 // ---- the work's side --------------------------------------------------------------------------------
 
 impl<K: Key> Tenure<K> {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn has_distant_deadlines(&self) -> bool {
         self.holder.leases.idle_mode == IdleMode::DistantDeadline
     }
@@ -90,7 +90,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Keeps the lease for a task that polls its event. The `relay` is lent by [`relay`](Self::relay).
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn keep_waiting(&self, relay: &Arc<Relay>, former: Phase) -> Result<(), Lost> {
         self.holder.leases.notice_fork();
         // A task that polls again still has its deadline. Outside the index, a jump of the clock may have passed it.
@@ -125,7 +125,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Does the work of [`renew`](Self::renew) after a long call or a wait.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn end_idle_time(&self, state: State) -> Result<Token, Lost> {
         if !self.has_distant_deadlines() {
             self.state.end_idle_time();
@@ -148,7 +148,7 @@ impl<K: Key> Tenure<K> {
         }
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn set_term_or_fail(&self, state: State, term: u64) -> Result<Token, Lost> {
         match self.granted_in(state) {
             Some(lease) if state.is_held() && self.set_term(state, term) => Ok(lease.token()),
@@ -158,7 +158,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Moves the deadline to `term` from now, in either direction. Returns `false` if the lease is lost or revoked.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn set_term(&self, state: State, term: u64) -> bool {
         let Some(lease) = self.indexed_in(state) else { return self.set_term_by_keeper(term) };
         // A wait has just renewed its lease, so it reads no clock. If any thread has seen it expired since, it stays lost.
@@ -167,7 +167,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Moves the deadline of an indexed lease, and reschedules its scan. Returns the former deadline.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn move_in_index(&self, lease: &IndexedLease, now: u64, term: u64) -> Option<Until> {
         let terms = &self.holder.terms;
         let former = lease.deadline.set(now, terms.margin, term)?;
@@ -267,7 +267,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Lends the relay that serves all waits under a lease with distant deadlines. Only the work calls this.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn relay(&self) -> impl core::ops::Deref<Target = Arc<Relay>> + Send + Sync {
         self.relay_in(self.state()).unwrap_or_else(|| {
             self.notes().relay.set(self.new_own_relay());
@@ -276,14 +276,14 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Lends that relay, if the lease has had a wait. The result must not outlive this reference to the tenure.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn relay_in(&self, state: State) -> Option<Lent<Relay>> {
         // SAFETY: the notes keep it until the last reference to the tenure is dropped.
         state.has_notes().then(|| unsafe { self.notes().relay.get() })?
     }
 
     /// Returns whether the task must be probed. In the index, this also counts waiters that have left.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn may_be_wanted(&self, state: State) -> bool {
         match self.indexed_in(state) {
             Some(lease) => lease.is_waited(),
@@ -292,7 +292,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Has the task probed if it waits, as the caller has queued a request behind this lease.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn note_waiter(&self) {
         let state = self.state.load_after_queueing();
         if state.is_idle() {
@@ -301,7 +301,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Ends the lease if its task has found the wait lapsed, as the sweeper may be paused before it does that.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn expire_if_lapsed(&self, found: Phase) {
         if found == Phase::Lapsed {
             self.expire();

@@ -89,7 +89,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Returns the present time, as the deadlines in the index count it.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(in crate::leases) fn index_time(&self) -> u64 {
         Epoch::CLOCK.time(self.holder.time().now())
     }
@@ -162,7 +162,7 @@ impl<K: Key> Tenure<K> {
     /// Renews a lease in the index, with at most one CAS.
     ///
     /// Returns `false` to leave a rare case to [`renew_slow`](Self::renew_slow): a loss, a revocation or a race.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn try_renew_indexed(&self, lease: &IndexedLease) -> bool {
         // 1. Read the clock, and then the deadline. A thread that reclaims a lease marks its deadline first, so that word
         // alone decides.
@@ -196,7 +196,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Counts a renewal that has found an indexed lease valid for `left` more ticks.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn count_heartbeat(&self, left: u64) {
         self.holder.leases.index().measures().add_inline(Measure::Heartbeat, left);
         if self.state().reports_end() {

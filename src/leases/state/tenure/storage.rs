@@ -95,7 +95,7 @@ unsafe impl<K: Key> Pooled for TenureData<K> {
     type Notes = Notes;
     type Plan = RenewalPlan;
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     unsafe fn discard(value: *const Self, index: usize, free: impl FnOnce(&Roster<Self>)) {
         // The lease stays in the slot, as the first branch does not need it.
         // SAFETY: by the contract. Each field is read once, and `lease` is not used after `free`.

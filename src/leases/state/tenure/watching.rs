@@ -151,7 +151,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Stores a waker in a cell, and returns the state in which it was published. `None`: the future has no cell.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn keep_in_cell(
         &self,
         extras: &Extras,

@@ -74,7 +74,7 @@ impl<K: Key, T> State<K, T> {
     }
 
     /// Reserves the first ready item.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn reserve_first(&mut self, number: u64, asker: Asker) -> usize {
         let id = self.backlog.pop().expect("the caller found a ready item");
         self.entries.prefetch_removal(id);
@@ -93,7 +93,7 @@ impl<K: Key, T> State<K, T> {
 
     /// Hands a reserved item out. If `holder` can be granted the lease now, that saves the worker a
     /// [confirmation](Self::confirm).
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn reserved(
         &mut self,
         id: usize,

@@ -21,7 +21,7 @@ impl<K: Key, T> State<K, T> {
     }
 
     /// Finishes an item that has no rerun. `None`: the claim is not the current one.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn finish(&mut self, id: ClaimId) -> Option<Finished<K, T>> {
         let due = self.claimed(id)?.due();
         self.dues.remove(due, id);
@@ -40,7 +40,7 @@ impl<K: Key, T> State<K, T> {
         Some(finished)
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn has_rerun(&self, id: ClaimId) -> bool {
         !self.reruns.is_empty()
             && self.reruns.contains_key(&id.entry)

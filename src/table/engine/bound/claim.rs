@@ -60,7 +60,7 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
     }
 
     /// Reserves a free key for a session of `ticks`.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn claim<'g, Q>(
         &'g self,
         hash: Hash,
@@ -186,7 +186,7 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
 }
 
 impl<'g, K: Key, S: BuildHasher, C: Clock> Claim<'g, K, S, C> {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn token(&self) -> Token {
         self.seen.token()
     }
@@ -198,7 +198,7 @@ impl<'g, K: Key, S: BuildHasher, C: Clock> Claim<'g, K, S, C> {
     }
 
     /// Binds the lease to a cell for `ticks`. Returns `None` if the inserter was so slow that another thread ended it.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn bind(
         mut self,
         value: ValueId,
@@ -240,7 +240,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Drop for Claim<'_, K, S, C> {
 }
 
 impl<K: Key, S: BuildHasher, C: Clock> Started<'_, K, S, C> {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn lease(&self) -> Known {
         self.seen.lease()
     }
@@ -252,7 +252,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Started<'_, K, S, C> {
     }
 
     /// Corrects the deadline if the inserter was preempted. This reads the clock, which may panic.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn finish(self) {
         self.table.recount(self.seen, self.ticks, u64::MAX, self.pinned);
     }

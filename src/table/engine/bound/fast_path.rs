@@ -26,12 +26,12 @@ pub(crate) struct Found<'t, K> {
 }
 
 impl<K> Found<'_, K> {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn seen(&self) -> &Seen<'_, K> {
         &self.seen
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn place(&self) -> Place<'_, K> {
         Place { page: self.seen.found.page, slot: self.seen.found.slot, stripe: self.stripe }
     }
@@ -46,7 +46,7 @@ pub(crate) struct Place<'f, K> {
 
 impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
     /// Finds a valid session. It calls `prefetch` with the value's id before it reads the clock.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn find_fast<Q>(
         &self,
         (hash, key): (Hash, &Q),
@@ -81,14 +81,14 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
     }
 
     /// Extends a session that was just found, so that it lasts for `ticks`. Returns whether it did.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn extend_fast(&self, found: &Found<'_, K>, ticks: u64) -> bool {
         let seen = &found.seen;
         self.extend(&found.place(), seen.found.word, seen.now, seen.time, ticks)
     }
 
     /// Like [`extend_fast`](Self::extend_fast), after the user's code has run for any time.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn extend_in_place(&self, place: &Place<'_, K>, token: Token, ticks: u64) -> bool {
         // In a protected page, a slot keeps its key. So the same stamp is the same session.
         let (_, stamp) = token_parts(token.get());
@@ -101,7 +101,7 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
     }
 
     /// `now` is a reading of the clock from after `word` was loaded, and `time` is the page's time then.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn extend(&self, place: &Place<'_, K>, word: Word, now: u64, time: u64, ticks: u64) -> bool {
         let engine = &*self.engine;
         let Place { page, slot, stripe } = *place;
@@ -132,7 +132,7 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
     /// Ends a session that was just found, unless an insert waits for its key. Returns whether it did.
     ///
     /// The sink takes only expiries, so there is nothing to report.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn end_fast(&self, found: &Found<'_, K>, cause: Cause) -> bool {
         let SlotRef { slot, word, .. } = found.seen.found;
         if word.is_waited() {
