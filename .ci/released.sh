@@ -1,14 +1,13 @@
 # The step `released`: runs the latest release's doc examples, examples and integration tests against today's source.
 # `semver` compares only signatures. `RELEASED_PARTS` selects some of: tests examples docs postgres.
 # shellcheck shell=bash disable=SC2154
-release=ea8f18ef
+release=3b59aa11
 
 # Released files that cannot compile, as they use hidden items. Today's versions run instead.
 replaced_files=()
 
 # Released tests that check internals, or a result that was wrong.
 skipped_tests=(
-    distant::a_waker_that_outlives_its_wait_lease_or_leases_harms_nothing # expects a dropped wait to lose its wake-up
     rolling:: # builds other releases from the Git history
 )
 
@@ -31,8 +30,6 @@ mix_release() {
     # Today's tests go, as they may have moved. Today's manifests stay, as they must match the lockfile.
     find "$1"/{,grantors/postgres/}tests -type f ! -name Cargo.toml -delete
     git archive "$release" .ci {,grantors/postgres/}{tests,examples} | tar -xm -C "$1" --exclude=Cargo.toml
-    # The release has its demos in the root. Their test compares them with its own page, which must stay beside them.
-    git archive --prefix=examples/ "$release" demos docs/frameworks.md | tar -xm -C "$1" --exclude=Cargo.toml
     ((${#replaced_files[@]} == 0)) || tar -c "${replaced_files[@]}" | tar -x -C "$1"
     for crate in "" grantors/postgres/; do
         # Today's pages stay, as tests check that they state a limit or a metric. Their examples become plain text.
@@ -65,7 +62,7 @@ step_released() {
         # Not `tidy`, which checks the style of the source, nor the models, which need internals.
         case $part in
             tests)
-                "${test[@]}" -p leasehold --test={leases,table,hostile,dropped,no_alloc} -- "${skip[@]}" || failed=1
+                "${test[@]}" -p leasehold --test={leases,table,hostile,dropped,no_alloc,yields} -- "${skip[@]}" || failed=1
                 "${test[@]}" -p feature-tests -- "${skip[@]}" || failed=1
                 ;;
             examples) bash .ci/run examples demos || failed=1 ;;
