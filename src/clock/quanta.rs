@@ -105,7 +105,7 @@ impl QuantaClock {
 }
 
 /// Reads the time stamp counter of x86-64, and returns 0 on other processors.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 fn read_tsc() -> u64 {
     #[cfg(target_arch = "x86_64")]
     // SAFETY: every x86-64 processor has the instruction, and it accesses no memory.

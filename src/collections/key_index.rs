@@ -47,17 +47,17 @@ impl<T> KeyIndex<T> {
         Self { nodes: Slots::default(), buckets: Buckets::new(), last_serial: 0 }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn len(&self) -> usize {
         self.nodes.len()
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn get(&self, at: usize) -> Option<&T> {
         Some(&self.nodes.get(at)?.value)
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn get_mut(&mut self, at: usize) -> Option<&mut T> {
         Some(&mut self.nodes.get_mut(at)?.value)
     }
@@ -113,7 +113,7 @@ impl<T> KeyIndex<T> {
     }
 
     /// Returns the position of the oldest value with a hash that `is_it` accepts.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn position_of(&self, hash: u64, is_it: impl Fn(&T) -> bool) -> Option<usize> {
         Some(self.find_node(hash, 0, |node| is_it(&node.value))?.1)
     }
@@ -142,7 +142,7 @@ impl<T> KeyIndex<T> {
     }
 
     /// Prefetches the bucket that the removal of a value changes, if the index is too large for the cache.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn prefetch_removal(&self, at: usize) {
         if self.buckets.is_large() {
             self.buckets.prefetch(self.id(at).hash as u32);
@@ -150,13 +150,13 @@ impl<T> KeyIndex<T> {
     }
 
     /// Removes a value, which the caller drops after it has unlocked.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn remove(&mut self, at: usize) -> T {
         self.remove_with(at, identity)
     }
 
     /// Like [`remove`](Self::remove), but moves out only a part of a large value. `part` must not panic.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn remove_with<R>(&mut self, at: usize, part: impl FnOnce(T) -> R) -> R {
         let (id, part) = self.nodes.remove_with(at, |node| (node.id, part(node.value)));
         self.buckets.remove(Link { hash: id.hash as u32, at: at as u32 }, self.nodes.len());
@@ -199,14 +199,14 @@ impl<T> KeyIndex<T> {
 impl<T> Index<usize> for KeyIndex<T> {
     type Output = T;
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn index(&self, at: usize) -> &T {
         &self.nodes[at].value
     }
 }
 
 impl<T> IndexMut<usize> for KeyIndex<T> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn index_mut(&mut self, at: usize) -> &mut T {
         &mut self.nodes[at].value
     }

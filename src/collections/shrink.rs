@@ -17,7 +17,7 @@ pub(crate) trait Shrink {
     fn shrink_beyond(&mut self, kept: usize);
 
     /// Shrinks the collection if it is large and mostly unused.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn shrink_if_sparse(&mut self) {
         self.shrink_beyond(KEPT);
     }
@@ -25,7 +25,7 @@ pub(crate) trait Shrink {
 
 macro_rules! shrink_beyond {
     () => {
-        #[cfg_attr(not(debug_assertions), inline(always))]
+        #[inline(always)]
         fn shrink_beyond(&mut self, kept: usize) {
             if self.capacity() > kept && self.capacity() / 8 > self.len() {
                 // Half of `kept`, because a map rounds up, and must not stay above the threshold.

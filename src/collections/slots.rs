@@ -98,13 +98,13 @@ impl<T> Default for Slots<T> {
 }
 
 /// Returns the index in the directory of a position's chunk. That of the first chunk is out of bounds.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 fn chunk_of(at: usize) -> usize {
     (at / CHUNK).wrapping_sub(1)
 }
 
 /// Marks the lowest vacant position of a chunk as occupied, and returns it.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 fn occupy(occupied: &mut u8) -> usize {
     let offset = occupied.trailing_ones() as usize;
     *occupied |= *occupied + 1;
@@ -112,12 +112,12 @@ fn occupy(occupied: &mut u8) -> usize {
 }
 
 impl<T> Slots<T> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -127,7 +127,7 @@ impl<T> Slots<T> {
         1 + self.chunks.len()
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn get(&self, at: usize) -> Option<&T> {
         match self.first.get(at) {
             Some(slot) => slot.as_ref(),
@@ -135,7 +135,7 @@ impl<T> Slots<T> {
         }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn get_mut(&mut self, at: usize) -> Option<&mut T> {
         match self.first.get_mut(at) {
             Some(slot) => slot.as_mut(),
@@ -169,7 +169,7 @@ impl<T> Slots<T> {
     }
 
     /// Adds a value at the lowest vacant position, and returns that.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn insert(&mut self, value: T) -> usize {
         self.insert_with(|| value)
     }
@@ -216,7 +216,7 @@ impl<T> Slots<T> {
     }
 
     /// Removes a value. Panics if the position is vacant.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn remove(&mut self, at: usize) -> T {
         self.remove_with(at, identity)
     }
@@ -289,14 +289,14 @@ fn truncate(open: &mut BinaryHeap<Reverse<usize>>, end: usize) {
 impl<T> Index<usize> for Slots<T> {
     type Output = T;
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn index(&self, at: usize) -> &T {
         self.get(at).unwrap_or_else(|| vacant())
     }
 }
 
 impl<T> IndexMut<usize> for Slots<T> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn index_mut(&mut self, at: usize) -> &mut T {
         self.get_mut(at).unwrap_or_else(|| vacant())
     }

@@ -34,12 +34,12 @@ impl<T> Default for SortedList<T> {
 }
 
 impl<T: Copy + Ord> SortedList<T> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn first(&self) -> Option<T> {
         self.head.front().copied()
     }
@@ -112,7 +112,7 @@ impl<T: Copy + Ord> SortedList<T> {
     }
 
     /// Removes an element that is in the list.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn remove(&mut self, element: T) {
         if self.first() == Some(element) {
             self.pop_first();

@@ -93,7 +93,7 @@ impl Measures {
     }
 
     /// Like [`add`](Self::add), for a hot path of a table that always measures.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn add_inline(&self, what: Measure, ticks: u64) {
         let recent = RECENT.with(|all| all[what as usize].get());
         // SAFETY: the totals of this owner are in `self.own`, whose values live as long as `self`.
@@ -131,7 +131,7 @@ impl Measures {
         part.ticks.fetch_add(ticks, Ordering::Relaxed);
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn bucket(&self, ticks: u64) -> usize {
         let mut bucket = usize::from(self.first_buckets[ticks.leading_zeros() as usize]);
         // Each bound is about twice the previous one or more, so this rarely takes a second step.

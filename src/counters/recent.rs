@@ -34,7 +34,7 @@ pub(super) struct Totals<'a> {
 }
 
 impl Totals<'_> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn add(self, ticks: u64) {
         // Relaxed, all: no decision depends on these totals, and no other thread writes them.
         self.count.store(self.count.load(Ordering::Relaxed) + 1, Ordering::Relaxed);

@@ -47,7 +47,7 @@ pub(crate) struct Stripe {
 }
 
 impl Stripe {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn add(&self, event: Counter, n: u64) {
         let counter = &self.counters[event as usize];
         // Relaxed, both: no decision depends on this figure, and no other thread writes it. The next owner of the
@@ -57,7 +57,7 @@ impl Stripe {
 
     /// Takes the first hazard pointer of the thread's pins, for an operation on one page that wakes nobody. Returns
     /// `None` if it is in use. The caller [protects](HazardGuard::protect) its page before it pins.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn try_take_hazard(&self) -> Option<HazardGuard<'_>> {
         let [first, ..] = &self.pinned;
         first.own_address().is_null().then(|| HazardGuard(first))
@@ -73,14 +73,14 @@ impl Stripe {
 pub(crate) struct Peek<'a>(&'a Stripe);
 
 impl Peek<'_> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn count(&self, event: Counter) {
         self.0.add(event, 1);
     }
 }
 
 impl Drop for Peek<'_> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn drop(&mut self) {
         self.0.peeking.clear();
     }
@@ -91,14 +91,14 @@ pub(crate) struct HazardGuard<'a>(&'a Hazard);
 
 impl HazardGuard<'_> {
     /// Announces a page, as [`Pinned::protect`] does.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn protect<P>(&self, page: *const P) {
         self.0.protect(page.cast());
     }
 }
 
 impl Drop for HazardGuard<'_> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn drop(&mut self) {
         self.0.clear();
     }
@@ -112,7 +112,7 @@ pub(crate) struct Tally<'a> {
 }
 
 impl Tally<'_> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn add(self, event: Counter, n: u64) {
         match self.own {
             Some(stripe) => stripe.add(event, n),
@@ -141,7 +141,7 @@ impl Stripes {
     }
 
     /// Returns the calling thread's stripe. Returns `None` if the thread has not needed one yet, or is ending.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn mine(&self) -> Option<&Stripe> {
         self.own.get().map(|stripe| &**stripe)
     }
@@ -159,7 +159,7 @@ impl Stripes {
     ///
     /// Returns `None` if the caller must pin instead: the thread has no stripe, or the user's code has called the table
     /// from within a peek.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn begin_peek<P>(&self, page: &P) -> Option<Peek<'_>> {
         let stripe = self.mine()?;
         if !stripe.peeking.own_address().is_null() {
@@ -170,7 +170,7 @@ impl Stripes {
     }
 
     /// Begins an operation that finds pages, and keeps them from another life until it ends.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn pin(&self) -> Pinned<'_> {
         let stripe = self.mine().or_else(|| self.create_mine());
         Pinned::new(stripe.map(|stripe| &stripe.pinned), &self.spares)
@@ -182,12 +182,12 @@ impl Stripes {
     }
 
     /// Looks up where the calling thread counts, ahead of an event.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn tally(&self) -> Tally<'_> {
         Tally { stripes: self, own: self.mine() }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn add(&self, event: Counter, n: u64) {
         self.tally().add(event, n);
     }
@@ -223,14 +223,14 @@ impl Stripes {
     }
 
     /// Adds a duration to a histogram, if the table measures. Otherwise `ticks` is not called.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn measure(&self, what: Measure, ticks: impl FnOnce() -> u64) {
         if let Some(measures) = self.measures() {
             measures.add(what, ticks());
         }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn measures(&self) -> Option<&Measures> {
         self.measures.get().map(|measures| &**measures)
     }

@@ -71,7 +71,7 @@ pub(super) struct Strikes {
 }
 
 /// Returns the number of the calling thread.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 fn this_thread() -> u32 {
     let number = thread_number::number();
     if thread_number::is_assigned(number) {
@@ -101,7 +101,7 @@ impl Relay {
     }
 
     /// Calls `poll` with the relay as a waker.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn lend<R>(self: &Arc<Self>, poll: impl FnOnce(&Waker) -> R) -> R {
         // SAFETY: the copy is never dropped, and `self` outlives it.
         poll(&ManuallyDrop::new(Waker::from(unsafe { core::ptr::read(self) })))
@@ -170,7 +170,7 @@ impl Relay {
     }
 
     /// Ends a wait, and returns the former phase.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn finish(self: &Arc<Self>) -> Phase {
         let former = self.word.finish();
         // An event may keep its waker, and must then wake the task. A hand-written `poll` relies on that.

@@ -92,7 +92,7 @@ impl State {
         self.has(PROBED)
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn is_pacer(self) -> bool {
         self.has(PACER)
     }
@@ -107,7 +107,7 @@ impl State {
     }
 
     /// Returns whether the task must ask for its probes when it waits.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn must_rejoin(self) -> bool {
         self.0 & (ALWAYS_WANTED | IN_LINE) == ALWAYS_WANTED
     }
@@ -121,29 +121,29 @@ impl State {
         self.0 & (WANTED | IN_LINE) == WANTED
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn has(self, flags: u64) -> bool {
         self.0 & flags != 0
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn with(self, flags: u64) -> Self {
         Self(self.0 | flags)
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn without(self, flags: u64) -> Self {
         Self(self.0 & !flags)
     }
 
     /// Returns this state in another phase, without strikes.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn entering(self, phase: Phase) -> Self {
         self.without(PHASE | STRIKES).with(phase as u64)
     }
 
     /// Returns this state after a poll of the wait on a thread.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn polled_on(self, thread: u32) -> Self {
         let waiting = self.entering(Phase::Waiting).without(PROBED);
         waiting.without(u64::MAX << THREAD_SHIFT).with(u64::from(thread) << THREAD_SHIFT)
@@ -191,7 +191,7 @@ impl Word {
     }
 
     /// Changes the word, and returns the former state. It writes even if nothing changes.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn update(&self, change: impl Fn(State) -> State) -> State {
         let change = |bits| Some(change(State(bits)).0);
         // AcqRel: orders the event before the poll that it causes, and the task's waker before the wake-up. Relaxed on failure.
@@ -203,13 +203,13 @@ impl Word {
     // ---- the task ----
 
     /// Begins or resumes a wait on a thread, which answers any probe.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn wait(&self, thread: u32) -> State {
         self.update(|state| state.polled_on(thread))
     }
 
     /// Like [`wait`](Self::wait), but changes nothing and returns `None` unless the task is waiting already.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn wait_again(&self, thread: u32) -> Option<State> {
         let is_waiting = |state: State| state.phase() == Phase::Waiting;
         let former =
@@ -218,12 +218,12 @@ impl Word {
     }
 
     /// Publishes the task's waker. That answers a probe which found none. A pacer must take its turn next.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn park(&self) -> State {
         self.update(|state| state.without(PROBED | PACER))
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn finish(&self) -> State {
         self.update(|state| state.entering(Phase::Running).without(PROBED))
     }

@@ -86,14 +86,14 @@ impl<K> KeyCell<K> {
     /// # Safety
     ///
     /// The cell has a key, and no thread writes it meanwhile.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) unsafe fn with<R>(&self, read: impl FnOnce(&K) -> R) -> R {
         // SAFETY: by the contract the key is initialised, and no thread writes it.
         self.0.with(|cell| read(unsafe { (*cell).assume_init_ref() }))
     }
 
     /// Returns whether keys of this type can be peeked at.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn can_peek() -> bool
     where
         K: 'static,
@@ -106,7 +106,7 @@ impl<K> KeyCell<K> {
     /// # Safety
     ///
     /// [`can_peek`](Self::can_peek) returns `true`, and the cell's memory was initialised, at least with zeroes.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) unsafe fn peek(&self) -> K {
         // Acquire: the second look at the word, by which the caller finds out whether the key counts, comes after this
         // load.
@@ -116,7 +116,7 @@ impl<K> KeyCell<K> {
     }
 
     #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn with_integer<R>(&self, f: impl FnOnce(&AtomicU64) -> R) -> R {
         // SAFETY: callers have checked that `K` is a 64-bit integer. An `AtomicU64` must be aligned to 8 bytes, which a
         // `u64` is not on every target. The cell is, as it is the key of a `Slot`, behind three such atomics. All
@@ -132,7 +132,7 @@ impl<K> KeyCell<K> {
 
 /// Returns whether the key's methods are known to be consistent, and neither to panic nor to call back.
 /// The optimiser folds this.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 pub(crate) fn is_standard<K: 'static>() -> bool {
     macro_rules! is_one_of {
         ($($type:ty),*) => { $(TypeId::of::<K>() == TypeId::of::<$type>())||* };
@@ -141,7 +141,7 @@ pub(crate) fn is_standard<K: 'static>() -> bool {
 }
 
 /// Returns whether `K` is a 64-bit integer. The optimiser replaces the call by its result.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 fn is_integer<K: 'static>() -> bool {
     let integers = [TypeId::of::<u64>(), TypeId::of::<i64>()];
     let words = [TypeId::of::<usize>(), TypeId::of::<isize>()];
@@ -151,7 +151,7 @@ fn is_integer<K: 'static>() -> bool {
 }
 
 /// Returns the bits of a key that is a 64-bit integer.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 fn to_integer<K: 'static>(key: &K) -> Option<u64> {
     // SAFETY: `K` is a 64-bit integer.
     is_integer::<K>().then(|| unsafe { core::mem::transmute_copy::<K, u64>(key) })

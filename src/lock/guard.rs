@@ -63,12 +63,12 @@ macro_rules! guard {
         impl<K: Key> Single for $name<K> {
             type Key = K;
 
-            #[cfg_attr(not(debug_assertions), inline(always))]
+            #[inline(always)]
             fn request(holder: &Holder<Sited<K>>, key: Sited<K>) -> Self::Pending {
                 holder.$method(key)
             }
 
-            #[cfg_attr(not(debug_assertions), inline(always))]
+            #[inline(always)]
             fn wait_within(
                 pending: Self::Pending,
                 remaining: impl FnOnce(Duration) -> Duration,
@@ -85,17 +85,17 @@ macro_rules! guard {
                 &lock.time
             }
 
-            #[cfg_attr(not(debug_assertions), inline(always))]
+            #[inline(always)]
             fn limit(pending: &mut Self::Pending, limits: Limits) {
                 pending.set_limits(limits.timeout, limits.max_waiters);
             }
 
-            #[cfg_attr(not(debug_assertions), inline(always))]
+            #[inline(always)]
             fn wait(_: &Inner<K>, pending: Self::Pending) -> Result<Self, AcquireError> {
                 Self::wait_within(pending, identity)
             }
 
-            #[cfg_attr(not(debug_assertions), inline(always))]
+            #[inline(always)]
             fn poll(
                 _: &Inner<K>,
                 pending: &mut Self::Pending,

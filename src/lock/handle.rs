@@ -57,7 +57,7 @@ pub struct KeyedLock<K = String>(Inner<K>);
 /// ```
 pub struct KeyedRwLock<K = String>(Inner<K>);
 
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 #[track_caller]
 fn one<G: Single>(lock: &Inner<G::Key>, key: impl IntoKey<G::Key>) -> Request<'_, G> {
     Request::new(G::request(lock.holder(), Sited::here(key.into_key())), lock)

@@ -96,13 +96,13 @@ impl<K: Key> Inner<K> {
         }));
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn typed(live: &dyn AnyLive) -> &Live<K> {
         // SAFETY: only `start` creates one, and each stays with a lock of its key type.
         unsafe { &*ptr::from_ref(live).cast() }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn holder(&self) -> &Holder<Sited<K>> {
         match (self.applied.get(), self.used_holder()) {
             (Some(()), Some(holder)) => holder,

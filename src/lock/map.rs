@@ -101,12 +101,12 @@ impl<K: Key, V: 'static> LockedMap<K, V> {
         self.len() == 0
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn values(&self) -> &Values<K, V> {
         self.1.get_or_init(Values::new)
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn lend(&self, guard: Guard<K>, hash: u64) -> ValueGuard<K, V> {
         ValueGuard { value: self.values().lend(guard.key(), hash), guard }
     }
@@ -203,12 +203,12 @@ macro_rules! locked {
                 &map.0.time
             }
 
-            #[cfg_attr(not(debug_assertions), inline(always))]
+            #[inline(always)]
             fn limit((pending, _): &mut Self::Pending, limits: Limits) {
                 <$keys>::limit(pending, limits);
             }
 
-            #[cfg_attr(not(debug_assertions), inline(always))]
+            #[inline(always)]
             fn wait(
                 map: &Self::Lock,
                 (pending, hash): Self::Pending,
@@ -216,7 +216,7 @@ macro_rules! locked {
                 Ok(map.$lend(<$keys>::wait(&map.0, pending)?, hash))
             }
 
-            #[cfg_attr(not(debug_assertions), inline(always))]
+            #[inline(always)]
             fn poll(
                 map: &Self::Lock,
                 (pending, hash): &mut Self::Pending,

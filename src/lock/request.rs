@@ -28,7 +28,7 @@ pub struct Limits {
 impl Limits {
     pub(super) const NONE: Self = Self { timeout: None, max_waiters: MaxWaiters::UNBOUNDED };
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn new(timeout: Option<Duration>, max_waiters: Option<usize>) -> Self {
         Self { timeout, max_waiters: max_waiters.map_or(MaxWaiters::UNBOUNDED, MaxWaiters::new) }
     }
@@ -77,7 +77,7 @@ pub struct Request<'a, G: Locked> {
 }
 
 impl<'a, G: Locked> Request<'a, G> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn new(pending: G::Pending, lock: &'a G::Lock) -> Self {
         Self { pending, lock, is_polled: false }
     }

@@ -50,7 +50,7 @@ impl<K: Ord> Keys<K> {
 }
 
 impl<G: Single<Key: Ord>> Several<G> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     #[track_caller]
     pub(super) fn new(keys: impl Iterator<Item = G::Key>) -> Self {
         let rest = Keys::new(keys);

@@ -14,7 +14,7 @@ pub struct Sited<K> {
 }
 
 impl<K> Sited<K> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     #[track_caller]
     pub(super) fn here(key: K) -> Self {
         Self { key, site: Location::caller() }
@@ -22,14 +22,14 @@ impl<K> Sited<K> {
 }
 
 impl<K: Hash> Hash for Sited<K> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.key.hash(hasher);
     }
 }
 
 impl<K: PartialEq> PartialEq for Sited<K> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn eq(&self, other: &Self) -> bool {
         self.key == other.key
     }

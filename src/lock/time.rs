@@ -9,7 +9,7 @@ use crate::timers::{Timebase, standalone};
 pub(super) struct StoppedClock;
 
 impl Clock for StoppedClock {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn now(&self) -> u64 {
         crate::leases::STOPPED_AT
     }

@@ -90,7 +90,7 @@ impl<K, V> Values<K, V> {
         Self { hasher: DefaultHashBuilder::default(), stripes }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn stripe(&self, hash: u64) -> &Arc<Stripe<K, V>> {
         &self.stripes[(hash >> 32) as usize % self.stripes.len()]
     }
@@ -103,7 +103,7 @@ impl<K, V> Values<K, V> {
 
 impl<K: Key, V> Values<K, V> {
     /// Returns the hash of a key, and prefetches its stripe, so that this cache miss overlaps that of the key's lock.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn prepare(&self, key: &K) -> u64 {
         let hash = self.hasher.hash_one(key);
         prefetch_for_write(Arc::as_ptr(self.stripe(hash)));

@@ -14,7 +14,7 @@ pub(crate) fn prefetch<T>(at: *const T) {
 }
 
 /// Like [`prefetch`], but takes the line from other cores at once, so that a CAS needs no second round trip.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 pub(crate) fn prefetch_for_write<T>(at: *const T) {
     // The intrinsic emits this only with an unstable target feature. Processors that lack it execute it as a no-op.
     #[cfg(all(target_arch = "x86_64", not(miri)))]

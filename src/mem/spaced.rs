@@ -13,7 +13,7 @@ pub(crate) struct Spaced<T>(Gap, T, Gap);
 type Gap = MaybeUninit<[u8; 56]>;
 
 impl<T> Spaced<T> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn new(value: T) -> Self {
         Self(Gap::uninit(), value, Gap::uninit())
     }
@@ -22,7 +22,7 @@ impl<T> Spaced<T> {
 impl<T> Deref for Spaced<T> {
     type Target = T;
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn deref(&self) -> &T {
         &self.1
     }

@@ -58,7 +58,7 @@ impl<T> AlignedZeroed<T> {
 impl<T> Deref for AlignedZeroed<T> {
     type Target = [T];
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn deref(&self) -> &[T] {
         // SAFETY: they are within `memory`, and by the contract of `new` any of its words may be a value's first.
         unsafe { self.values.as_ref() }

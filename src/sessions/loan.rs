@@ -18,7 +18,7 @@ pub(super) struct Borrowed<'a, V> {
 
 impl<'a, V> Borrowed<'a, V> {
     /// Borrows the cell of a lease, if it is idle and still belongs to that lease.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn try_new(cell: Cell<'a, V>, lease: Known) -> Option<Self> {
         cell.state().try_borrow(lease.token).then_some(Self { cell, lease })
     }
@@ -32,7 +32,7 @@ impl<'a, V> Borrowed<'a, V> {
         Self { cell, lease }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn has_value(&self) -> bool {
         // SAFETY: the cell is borrowed, and there is no loan that could have a reference to the value.
         unsafe { self.cell.value() }.is_some()
@@ -63,31 +63,31 @@ impl<K, V> Terms<'_, K, V> {
 
 impl<'a, K: Send + 'static, V: Send + 'static> Loan<'a, K, V> {
     /// Begins a turn with a cell of the outbox's values.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn new(outbox: &'a Arc<Outbox<K, V>>, borrowed: Borrowed<'a, V>) -> Self {
         let Borrowed { cell, lease } = borrowed;
         Self { terms: Terms { lease, outbox, cell, is_removed: Flag::new(false) } }
     }
 
     /// Like [`new`](Self::new), for a borrower that has just ended the lease.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn of_removed(outbox: &'a Arc<Outbox<K, V>>, borrowed: Borrowed<'a, V>) -> Self {
         let Borrowed { cell, lease } = borrowed;
         outbox.values.end(cell);
         Self { terms: Terms { lease, outbox, cell, is_removed: Flag::new(true) } }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn terms(&self) -> &Terms<'a, K, V> {
         &self.terms
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn value(&mut self) -> &mut Option<V> {
         self.split().0
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn split(&mut self) -> (&mut Option<V>, &Terms<'a, K, V>) {
         // SAFETY: the cell is borrowed until the loan is dropped, and the result borrows the loan mutably.
         (unsafe { self.terms.cell.value() }, &self.terms)
@@ -110,7 +110,7 @@ impl<'a, K: Send + 'static, V: Send + 'static> Loan<'a, K, V> {
 }
 
 impl<K: Send + 'static, V: Send + 'static> Drop for Loan<'_, K, V> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn drop(&mut self) {
         let Terms { lease, cell, .. } = self.terms;
         if self.terms.is_removed.get() || !cell.state().try_give_back(lease.token) {

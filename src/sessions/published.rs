@@ -148,7 +148,7 @@ impl<K> Published<K> {
     }
 
     /// Lets an inserter yield if the receivers or the destructors are behind.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn yield_if_behind(&self) {
         // Relaxed: a hint.
         let pressure = Pressure(self.pressure.load(Ordering::Relaxed));

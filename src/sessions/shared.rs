@@ -73,17 +73,17 @@ impl<K: Key, V: Send + 'static> Shared<K, V> {
         }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn wanted(&self, token: SessionToken) -> Wanted {
         Wanted::Token(if token.issuer == self.issuer { token.fence.get() } else { 0 })
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn token(&self, fence: Token) -> SessionToken {
         SessionToken { issuer: self.issuer, fence }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn ticks(&self, ttl: Duration) -> u64 {
         self.table.engine.rate.ticks_floor(ttl)
     }
@@ -102,7 +102,7 @@ impl<K: Key, V: Send + 'static> Shared<K, V> {
     }
 
     /// Starts the sweeper unless it runs. Returns `false` if the system has no thread for it.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn ensure_sweeper(&self) -> bool {
         let engine = &self.table.engine;
         engine.time.sweeper.is_started() || engine.ensure_sweeper().is_ok()

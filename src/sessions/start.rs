@@ -39,7 +39,7 @@ struct Unbound<'a, V> {
 }
 
 impl<'a, V> Unbound<'a, V> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn new(values: &'a Values<V>, origin: &'a mut Option<V>) -> Self {
         let cell = values.allocate();
         // SAFETY: this thread owns the new cell. It is empty, so nothing is leaked.
@@ -169,7 +169,7 @@ pub(super) struct Upsert<'a, K: Key, V: Send + 'static> {
 
 impl<'a, K: Key, V: Send + 'static> Upsert<'a, K, V> {
     /// Makes the turn of a session that was just renewed.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn of_session(shared: &'a Shared<K, V>, borrowed: Borrowed<'a, V>) -> Self {
         Self { shared, loan: Loan::new(&shared.outbox, borrowed), phase: Phase::Session, far: None }
     }
@@ -267,7 +267,7 @@ impl<'a, K: Key, V: Send + 'static> Upsert<'a, K, V> {
 }
 
 impl<K: Key, V: Send + 'static> Drop for Upsert<'_, K, V> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn drop(&mut self) {
         if self.phase == Phase::Creating || self.loan.value().is_none() {
             self.settle();

@@ -39,14 +39,14 @@ pub(super) struct Snapshot(u64);
 
 impl Snapshot {
     /// A stamp leaves its top bit unused, which makes room for [`BUSY`].
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn idle(token: Token) -> Self {
         let (incarnation, stamp) = token_parts(token.get());
         Self(incarnation << STAMP_BITS | stamp << 1)
     }
 
     /// The mark is the address of a thread-local, which no other living thread has.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn borrowed_here() -> Self {
         #[repr(align(8))]
         struct Mark(#[allow(dead_code, reason = "it gives the mark an address")] u8);
@@ -68,12 +68,12 @@ impl Snapshot {
         self.0 & !WAITED == Self::borrowed_here().0
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn has_ended(self) -> bool {
         self.0 & (BUSY | ENDED) == BUSY | ENDED
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn is_waited(self) -> bool {
         self.0 & (BUSY | WAITED) == BUSY | WAITED
     }
@@ -93,7 +93,7 @@ impl CellState {
     }
 
     /// Makes an owned cell idle, just before its session starts.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn offer(&self, token: Token) {
         // Relaxed: the CAS that binds the lease releases the value, and a borrower has acquired the slot's word.
         self.0.store(Snapshot::idle(token).0, Ordering::Relaxed);
@@ -106,7 +106,7 @@ impl CellState {
     }
 
     /// Borrows the value of a session, if it is idle.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn try_borrow(&self, token: Token) -> bool {
         let idle = Snapshot::idle(token).0;
         let borrowed = Snapshot::borrowed_here().0;
@@ -116,7 +116,7 @@ impl CellState {
     }
 
     /// Gives a borrowed value back, unless the session has ended or a thread waits.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn try_give_back(&self, token: Token) -> bool {
         self.make_idle(Snapshot::borrowed_here(), token).is_ok()
     }
@@ -140,7 +140,7 @@ impl CellState {
         self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, pass).is_ok()
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn make_idle(&self, seen: Snapshot, token: Token) -> Result<(), Snapshot> {
         let idle = Snapshot::idle(token).0;
         // Release: hands the value to the next borrower, or to `end`. Relaxed on failure: the value stays here.
@@ -149,7 +149,7 @@ impl CellState {
     }
 
     /// Ends the cell's session, and returns the state before. If that is idle, the caller owns the cell.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn end(&self) -> Snapshot {
         // Acquire: pairs with `make_idle`.
         Snapshot(self.0.swap(BUSY | ENDED, Ordering::Acquire))
@@ -163,14 +163,14 @@ impl CellState {
     }
 
     /// Stores the link to the next cell of a free list.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn set_link(&self, link: u64) {
         // Relaxed: the CAS of the list's head releases it.
         self.0.store(link << LINK_SHIFT | BUSY | ENDED, Ordering::Relaxed);
     }
 
     /// Returns the link to the next cell of a free list. The result is arbitrary if the cell is not free.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn link(&self) -> u64 {
         self.load().0 >> LINK_SHIFT
     }

@@ -48,7 +48,7 @@ impl<V> Clone for Cell<'_, V> {
 impl<V> Copy for Cell<'_, V> {}
 
 impl<'a, V> Cell<'a, V> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn state(self) -> &'a CellState {
         // SAFETY: the cell is initialised, and lives as long as its `Values`.
         unsafe { self.start.as_ref() }
@@ -106,7 +106,7 @@ impl<V> Values<V> {
     /// # Safety
     ///
     /// `id` is from [`allocate`](Self::allocate) of these values, which happened before this call.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) unsafe fn cell(&self, id: ValueId) -> Cell<'_, V> {
         // SAFETY: the contract is the same.
         Cell { id, start: unsafe { self.cells.get(id) }, values: PhantomData }
@@ -182,7 +182,7 @@ impl<V> Values<V> {
     }
 
     /// Ends the session of a cell that the caller has borrowed, and wakes the threads that wait for its value.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn end(&self, cell: Cell<'_, V>) {
         self.waiters.wake(cell.id, cell.state().end());
     }
@@ -193,7 +193,7 @@ impl<V> Values<V> {
         self.cells.all().any(|id| unsafe { self.cell(id) }.state().load().is_idle())
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn waiters(&self) -> &Waiters {
         &self.waiters
     }

@@ -123,7 +123,7 @@ impl Waiters {
     }
 
     /// Wakes the waiters of a cell whose session has ended, if the state that the caller has replaced had any.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn wake(&self, cell: ValueId, replaced: Snapshot) {
         if replaced.is_waited() {
             self.wake_all(cell);

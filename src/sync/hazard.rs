@@ -29,14 +29,14 @@ pub(crate) struct Hazard(AtomicPtr<()>);
 
 impl Hazard {
     /// Returns the address, for the thread that owns the hazard pointer.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn own_address(&self) -> *const () {
         // Relaxed: the calling thread stored it.
         self.0.load(Ordering::Relaxed)
     }
 
     /// Announces an address. The caller then checks, with a sequentially consistent load, that it is still linked.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn protect(&self, address: *const ()) {
         // SeqCst: step 2 of the reader.
         self.0.store(address.cast_mut(), Ordering::SeqCst);
@@ -46,7 +46,7 @@ impl Hazard {
 
     /// Announces an address without a fence. That protects the memory once the caller has made a CAS with release
     /// which every thread that unlinks the memory acquires, or once the store has left the store buffer.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn protect_unfenced(&self, address: *const ()) {
         // Release: a reclaimer that finds this address sees that the thread is done with the previous one.
         self.0.store(address.cast_mut(), Ordering::Release);
@@ -58,7 +58,7 @@ impl Hazard {
     }
 
     /// Ends the protection.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn clear(&self) {
         // Release: pairs with the Acquire in `Protected::add`, so that this thread's accesses come before the reuse.
         self.0.store(ptr::null_mut(), Ordering::Release);

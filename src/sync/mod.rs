@@ -107,7 +107,7 @@ impl<T> Lock<T> {
 
 /// Stands between a sequentially consistent store and the next such load. Loom treats both as AcqRel only, and a fence
 /// restores what is missing. Outside of loom it does nothing.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 pub(crate) fn seq_cst() {
     #[cfg(leasehold_loom)]
     weakened::seq_cst();
@@ -220,12 +220,12 @@ mod cell {
             Self(core::cell::UnsafeCell::new(value))
         }
 
-        #[cfg_attr(not(debug_assertions), inline(always))]
+        #[inline(always)]
         pub(crate) fn with<R>(&self, f: impl FnOnce(*const T) -> R) -> R {
             f(self.0.get())
         }
 
-        #[cfg_attr(not(debug_assertions), inline(always))]
+        #[inline(always)]
         pub(crate) fn with_mut<R>(&self, f: impl FnOnce(*mut T) -> R) -> R {
             f(self.0.get())
         }

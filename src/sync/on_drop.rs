@@ -8,7 +8,7 @@ pub(crate) struct OnDrop<F: FnMut()>(pub(crate) F);
 
 impl<F: FnMut()> OnDrop<F> {
     /// Disarms the guard. The closure is leaked, so it must own nothing.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn cancel(self) {
         const { assert!(!mem::needs_drop::<F>()) };
         mem::forget(self);

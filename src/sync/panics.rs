@@ -14,7 +14,7 @@ pub(crate) fn catch<R>(code: impl FnOnce() -> R) -> Option<R> {
 }
 
 /// Runs the body of a destructor. If the thread is unwinding already, a second panic is caught, as it would abort.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 pub(crate) fn in_drop(body: impl FnOnce()) {
     if let Err(payload) = catch_unwind(AssertUnwindSafe(body)) {
         if !std::thread::panicking() {

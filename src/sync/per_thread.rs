@@ -22,7 +22,7 @@ use crate::sync::thread_number;
 const SEALED: *mut () = ptr::without_provenance_mut(1);
 
 /// Returns the value of an entry, unless that is empty or sealed.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 fn value_of(entry: *mut ()) -> Option<NonNull<()>> {
     // SAFETY: an address above 1 is not null.
     (entry.addr() > SEALED.addr()).then(|| unsafe { NonNull::new_unchecked(entry) })
@@ -57,7 +57,7 @@ impl Index {
         Box::into_raw(Box::new(index))
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn entries(&self) -> &[AtomicPtr<()>] {
         // SAFETY: a line is an array of entries without padding, and the lines have `len` in all.
         unsafe { core::slice::from_raw_parts(self.lines.as_ptr().cast(), self.len) }
@@ -85,7 +85,7 @@ impl<T> PerThread<T> {
     }
 
     /// Returns the calling thread's value, if it has one.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn get(&self) -> Option<&T> {
         // SAFETY: entries point to boxes of `T`, which are freed with `self`.
         self.values.get(thread_number::number()).map(|value| unsafe { value.cast().as_ref() })
@@ -169,14 +169,14 @@ impl Untyped {
         Self { newest: AtomicPtr::new(empty), count: AtomicU64::new(0) }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn index(&self) -> &Index {
         // Acquire: pairs with the CAS in `grow`, so that the index is filled.
         // SAFETY: indexes are freed with `self`.
         unsafe { &*self.newest.load(Ordering::Acquire) }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn get(&self, number: usize) -> Option<NonNull<()>> {
         // Relaxed: this thread or an earlier owner of its number created the value.
         value_of(self.index().entries().get(number)?.load(Ordering::Relaxed))

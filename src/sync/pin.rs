@@ -47,7 +47,7 @@ struct Overflow {
 
 impl<'t> Pinned<'t> {
     /// Creates a pin that protects nothing yet. `own` belongs to the calling thread.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn new(own: Option<&'t OwnHazards>, spares: &'t SpareHazards) -> Self {
         Self { own, spares, held: Cell::new(0), wake: Extra::default(), overflow: Extra::default() }
     }
@@ -165,7 +165,7 @@ impl<'t> Pinned<'t> {
 }
 
 impl Drop for Pinned<'_> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn drop(&mut self) {
         match (self.held.get(), self.own) {
             (FIRST, Some([first, ..])) => first.clear(),

@@ -12,7 +12,7 @@ pub(crate) use local::{get_or_assign, number};
 pub(crate) use modelled::{get_or_assign, number};
 
 /// Returns whether a result of [`number`] or [`get_or_assign`] is a number, and not the lack of one.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 pub(crate) fn is_assigned(number: usize) -> bool {
     number <= usize::MAX / 2
 }
@@ -50,7 +50,7 @@ mod local {
     }
 
     /// Returns the calling thread's number, or a value near `usize::MAX` if it has none yet or is ending.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn number() -> usize {
         NUMBER.get()
     }

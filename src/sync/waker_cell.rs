@@ -35,7 +35,7 @@ impl Default for WakerCell {
 }
 
 impl WakerCell {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn state(&self) -> u64 {
         // Acquire: pairs with the store in `take`, so the owner writes only after that thread has read.
         self.state.load(Ordering::Acquire)

@@ -85,7 +85,7 @@ impl<'t, K: Key, S: BuildHasher, C: Clock> LeaseGuard<'t, K, S, C> {
 }
 
 impl<'t, K: Key, S: BuildHasher, C: Clock> LeaseGuard<'t, K, S, C> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn into_parts(self) -> (&'t Engine<K, S, C>, Handle) {
         let this = ManuallyDrop::new(self);
         // SAFETY: `this` is not used again, nor dropped, so the handle is taken out once.

@@ -90,7 +90,7 @@ impl TimeDriver {
     // ---- terms and closing ---------------------------------------------------------------------------
 
     /// Returns whether the driver is open, and a term of so many ticks needs no further check.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn passes_gate(&self, ticks: u64) -> bool {
         // Relaxed: a thread that has learned of the closing from another one finds 0 here. No other order matters.
         ticks.wrapping_sub(1) < self.gate.load(Ordering::Relaxed)
@@ -104,7 +104,7 @@ impl TimeDriver {
     }
 
     /// Like [`term_ticks`](Self::term_ticks), with the caller's own way to call the slow check.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn term_ticks_with(
         &self,
         term: Duration,

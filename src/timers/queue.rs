@@ -62,7 +62,7 @@ impl Timers {
 
     /// Makes sure that the standing timer fires at a tick or before. Its waker sees what the caller has published with
     /// sequential consistency.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn standing_by(&self, tick: u64) {
         // SeqCst: if this misses the reset in `fire`, the waker's fence comes after the caller's publication.
         if tick < self.standing.0.load(Ordering::SeqCst) {

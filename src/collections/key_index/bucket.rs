@@ -32,7 +32,7 @@ impl Default for Bucket {
 }
 
 impl Bucket {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn links(&self) -> &[Link] {
         match self {
             Self::Inline { len, links } => &links[..usize::from(*len)],

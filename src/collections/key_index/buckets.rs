@@ -36,13 +36,13 @@ impl Buckets {
     }
 
     /// Returns the links of the bucket for a hash.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn links(&self, hash: u32) -> &[Link] {
         self.bucket(self.number(hash)).links()
     }
 
     /// Returns whether the buckets take so much memory that an access probably misses the cache.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn is_large(&self) -> bool {
         self.len > CACHED_MAX
     }
@@ -63,7 +63,7 @@ impl Buckets {
     }
 
     /// Removes a link. `count` is the number of links without it.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn remove(&mut self, link: Link, count: usize) {
         self.bucket_mut(self.number(link.hash)).remove(link);
         if self.len > KEPT && self.len > BUCKETS_PER_LINK_MAX * count {
@@ -71,18 +71,18 @@ impl Buckets {
         }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn number(&self, hash: u32) -> usize {
         let number = hash as usize & self.mask;
         if number < self.len { number } else { number & self.mask >> 1 }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn bucket(&self, number: usize) -> &Bucket {
         self.low.get(number).unwrap_or_else(|| &self.high[number / SEGMENT - 1][number % SEGMENT])
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn bucket_mut(&mut self, number: usize) -> &mut Bucket {
         self.low
             .get_mut(number)

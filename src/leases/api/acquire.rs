@@ -105,7 +105,7 @@ const POLLED_AGAIN: &str = "a request was polled after it was ready";
 
 impl<K: Key> Stage<K> {
     /// Leaves `Unsent`, for an attempt. Any other stage stays.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn take_unsent(&mut self) -> Option<(Arc<HolderState<K>>, K)> {
         let Self::Unsent(holder, key) = self else { return None };
         // Field by field: `mem::replace` loads several at once, which stalls on the stores that have just written them.
@@ -116,7 +116,7 @@ impl<K: Key> Stage<K> {
     }
 
     /// Enters `Sent`, after an attempt.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn set_sent(&mut self, tenure: Tenure<K>) -> &Tenure<K> {
         debug_assert!(matches!(self, Self::Done));
         mem::forget(mem::replace(self, Self::Sent(tenure)));
@@ -124,7 +124,7 @@ impl<K: Key> Stage<K> {
     }
 
     /// Leaves `Sent`, to complete the request. Any other stage stays.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn take_sent(&mut self) -> Option<Tenure<K>> {
         let Self::Sent(tenure) = self else { return None };
         // SAFETY: as in `take_unsent`.
@@ -134,7 +134,7 @@ impl<K: Key> Stage<K> {
     }
 
     /// Returns the request. Panics if it was polled after it was ready.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn sent(&self) -> &Tenure<K> {
         let Self::Sent(tenure) = self else { panic!("{POLLED_AGAIN}") };
         tenure
@@ -358,7 +358,7 @@ impl<K: Key> Acquire<K> {
 // For the private holder of a keyed lock.
 impl<K: Key> Acquire<K> {
     /// Sets both limits in place, as moving a request costs as much as granting it.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn set_limits(&mut self, timeout: Option<Duration>, max_waiters: MaxWaiters) {
         self.timeout.limit = timeout;
         self.max_waiters = max_waiters;
@@ -423,7 +423,7 @@ impl<K: Key> Acquire<K> {
     }
 
     /// Moves all that the request owns into a new one.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn take(&mut self) -> Self {
         let stage = mem::replace(&mut self.stage, ManuallyDrop::new(Stage::Done));
         let timeout = mem::take(&mut self.timeout);
@@ -517,7 +517,7 @@ impl<K: Key> Acquire<K> {
 
     /// Starts the timeout, and returns its tick. The queue's timer wakes the task then, so a wait that is not polled in
     /// between needs no timer of its own.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn start_timeout(&mut self, blocked: &Blocked<K>) -> u64 {
         self.timeout.start(blocked.leases().rate, || blocked.now).unwrap_or(NEVER)
     }
@@ -600,7 +600,7 @@ impl<K: Key> Acquire<K> {
         self.queues && !self.timeout.is_zero()
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn options(&self) -> Options<'_> {
         let Self { max_waiters, takes_over, .. } = *self;
         Options { queues: self.may_queue(), max_waiters, takes_over, value: self.value.as_ref() }
@@ -694,7 +694,7 @@ impl<K: Key> Acquire<K> {
 
 impl<K: Key> Acquire<K> {
     /// Makes a lease of a grant. One that `is_fresh` has a whole term left.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn hold(&mut self, lease: Grant, is_fresh: bool) -> Granted<K> {
         // SAFETY: a request gets a grant only before it queues, or after it has taken back its place.
         unsafe {
@@ -706,7 +706,7 @@ impl<K: Key> Acquire<K> {
     /// # Safety
     ///
     /// The lease was just stored in the tenure.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     unsafe fn hold_stored(&mut self, is_fresh: bool) -> Granted<K> {
         // SAFETY: by the contract.
         if !unsafe { self.stage.sent().hold() } {

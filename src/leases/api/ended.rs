@@ -70,7 +70,7 @@ impl<K: Key> Ended<K> {
     }
 
     /// Polls the work unless the lease has ended.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(in crate::leases) fn poll_work<F: Future>(
         &mut self,
         work: Pin<&mut F>,

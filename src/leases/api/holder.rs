@@ -45,7 +45,7 @@ impl<K: Key> Holder<K> {
         Self { state: ManuallyDrop::new(state) }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(in crate::leases) fn state(&self) -> &HolderState<K> {
         &self.state
     }

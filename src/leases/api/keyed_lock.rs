@@ -12,7 +12,7 @@ use crate::leases::fast_path::release;
 pub(crate) struct LockLease<K: Key>(ManuallyDrop<Lease<K>>);
 
 impl<K: Key> LockLease<K> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(in crate::leases) fn new(lease: Lease<K>) -> Self {
         Self(ManuallyDrop::new(lease))
     }

@@ -60,7 +60,7 @@ impl<K: Key> Lease<K> {
         Self { tenure: ManuallyDrop::new(tenure) }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(in crate::leases) fn with_token(self) -> (Self, Token) {
         let token = self.token();
         (self, token)

@@ -29,7 +29,7 @@ struct Timed {
 
 impl<'a, K: Key> Wait<'a, K> {
     /// Returns a wait. The caller has borrowed the lease mutably, and has just renewed it.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn new(tenure: &'a Tenure<K>) -> Self {
         Self { tenure, has_begun: false, timed: None }
     }

@@ -23,7 +23,7 @@ impl Epoch {
     pub(crate) const LAST_GRANT: u64 = TIME_MAX / 2;
 
     /// Converts a tick of the clock to the time of deadlines.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn time(self, tick: u64) -> u64 {
         tick.saturating_sub(self.0).min(TIME_MAX)
     }
@@ -34,7 +34,7 @@ impl Epoch {
 pub(crate) struct Until(u64);
 
 impl Until {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn at(time: u64) -> Self {
         Self(time << TIME_SHIFT)
     }
@@ -45,40 +45,40 @@ impl Until {
     }
 
     /// Returns the last tick at which the lease excludes others. It is valid before that tick.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn time(self) -> u64 {
         self.0 >> TIME_SHIFT
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_expired(self) -> bool {
         self.0 & EXPIRED != 0
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_closing(self) -> bool {
         self.0 & CLOSING != 0
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn valid_for(self, now: u64) -> u64 {
         if self.is_expired() { 0 } else { self.time().saturating_sub(now) }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn renewable_for(self, now: u64) -> u64 {
         if self.is_closing() { 0 } else { self.valid_for(now) }
     }
 
     /// Like [`renewable_for`](Self::renewable_for), for a hot path that handles `None` out of line. At the deadline itself it
     /// returns `Some(0)`, which is not renewable either.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn if_renewable(self, now: u64) -> Option<u64> {
         if self.is_closing() || self.is_expired() { None } else { self.time().checked_sub(now) }
     }
 
     /// Returns what is left of the lease at a time.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn left_at(self, time: u64) -> Valid {
         Valid { remaining: self.valid_for(time), closing: self.is_closing() }
     }
@@ -87,12 +87,12 @@ impl Until {
 pub(crate) struct Deadline(AtomicU64);
 
 impl Deadline {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn new(until: Until) -> Self {
         Self(AtomicU64::new(until.0))
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn load(&self) -> Until {
         // Relaxed: it publishes nothing. An unshared lease is succeeded under a lock, and an indexed one through its cell.
         Until(self.0.load(Ordering::Relaxed))
@@ -132,7 +132,7 @@ impl Deadline {
 
     /// Extends a lease that was `seen` to be [renewable](Until::if_renewable) until `time`. Returns `false` if its state has
     /// changed since, or if `time` is earlier than its deadline or would saturate.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn try_extend(&self, seen: Until, time: u64) -> bool {
         (seen.time()..=TIME_MAX).contains(&time) && self.change(seen, time << TIME_SHIFT)
     }

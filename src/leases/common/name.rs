@@ -33,7 +33,7 @@ impl Name {
     }
 
     /// Returns whether dropping the name frees nothing.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_inline(&self) -> bool {
         matches!(self.0, Text::Inline { .. })
     }

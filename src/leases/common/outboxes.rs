@@ -94,7 +94,7 @@ impl<K> Outbox<K> {
     }
 
     /// Like [`push`](Self::push), but dropping the result also wakes the reader.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn deliver(&mut self, stamp: u64, end: End<K>) -> Delivery<K> {
         Delivery { _wake: WakeReader(self.waker.take()), _discarded: self.push((stamp, end)) }
     }
@@ -384,7 +384,7 @@ pub(in crate::leases) struct PendingEnd<'a, K>(&'a Readers<K>);
 
 impl<K> PendingEnd<'_, K> {
     /// Leaves the end counted, until the thread that sends it [takes](Readers::take_pending) the unit over.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(in crate::leases) fn keep(self) {
         mem::forget(self);
     }

@@ -45,7 +45,7 @@ pub(crate) enum Start<K: Key> {
 }
 
 impl<K: Key> From<(Tenure<K>, FirstTry)> for Start<K> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn from((tenure, tried): (Tenure<K>, FirstTry)) -> Self {
         Self::Tried(tenure, tried)
     }
@@ -152,7 +152,7 @@ fn start_without_index<K: Key>(holder: Arc<HolderState<K>>, key: K) -> Started<K
 }
 
 /// Continues a request that has got no cell. `slot` is of the holder's roster: a [`ClaimedSlot`] would not stay in registers.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 fn start_blocked<K: Key>(
     slot: VacantSlot<TenureData<K>>,
     holder: Arc<HolderState<K>>,
@@ -202,14 +202,14 @@ pub(super) struct ClaimedSlot<K: Key> {
 }
 
 impl<K: Key> ClaimedSlot<K> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn into_parts(self) -> (VacantSlot<TenureData<K>>, Arc<HolderState<K>>) {
         let this = ManuallyDrop::new(self);
         // SAFETY: `this` is not dropped, and each field is read once.
         unsafe { (ptr::read(&this.slot), ptr::read(&this.holder)) }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn publish(self, key: K, lease: LeaseCell, state: State) -> Tenure<K> {
         let (slot, holder) = self.into_parts();
         // SAFETY: the slot is of this holder's roster.

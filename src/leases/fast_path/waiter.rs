@@ -23,7 +23,7 @@ pub(crate) fn is_in_index<K: Key>(tenure: &Tenure<K>, place: Place) -> bool {
 }
 
 /// Returns the queue of a place in the index.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 fn queue_at<K: Key>(tenure: &Tenure<K>, place: Place) -> CellQueue<'_> {
     tenure.holder.leases.queue_of(place.cell())
 }

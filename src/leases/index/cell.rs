@@ -25,35 +25,35 @@ const READS: u64 = 2;
 pub(super) const TAKEN: u64 = 1;
 
 /// Returns whether a cell has room for an address beside the tag.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 pub(crate) fn fits(address: usize) -> bool {
     address as u64 & (TAG | TAKEN) == 0
 }
 
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 fn tag_bits(hash: KeyHash) -> u64 {
     u64::from(hash.tag()) << TAG_SHIFT | TAKEN
 }
 
 /// Returns whether the bits of a cell are those of an occupant with a key's tag.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 pub(super) fn has_tag(bits: u64, hash: KeyHash) -> bool {
     bits & (TAG | TAKEN) == tag_bits(hash)
 }
 
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 pub(super) fn is_taken(bits: u64) -> bool {
     bits & TAKEN != 0
 }
 
 /// Returns the tag in the bits of a taken cell.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 pub(super) fn tag_of(bits: u64) -> u8 {
     (bits >> TAG_SHIFT) as u8
 }
 
 /// Starts to fetch what a scan reads of an occupant's roster slot, which may span two cache lines.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 pub(super) fn prefetch_slot(cell: &AtomicU64) {
     let slot = ptr::without_provenance::<u8>(CellValue(peek(cell)).address());
     prefetch_for_write(slot);
@@ -61,14 +61,14 @@ pub(super) fn prefetch_slot(cell: &AtomicU64) {
 }
 
 /// Returns the bits of a cell or a counter, as a hint.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 pub(super) fn peek(cell: &AtomicU64) -> u64 {
     // Relaxed: a CAS or another load confirms whatever is decided by it.
     cell.load(Ordering::Relaxed)
 }
 
 /// Returns the bits of a cell, for a request that has taken another cell or raised a count.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 pub(super) fn inspect(cell: &AtomicU64) -> u64 {
     // SeqCst: of two requests for one key, at least one sees the other. It also acquires what a former occupant did.
     cell.load(Ordering::SeqCst)
@@ -80,30 +80,30 @@ pub(super) struct Claim(u64);
 
 impl Claim {
     /// Returns the claim of the roster slot at an address that [`fits`].
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn new(hash: KeyHash, address: usize, reads: bool) -> Self {
         Self(address as u64 | tag_bits(hash) | if reads { READS } else { 0 })
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn reads(self) -> bool {
         self.0 & READS != 0
     }
 
     /// Returns whether the bits of a cell are those of an occupant that may have the same key. Readers do not conflict.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn conflicts_with(self, bits: u64) -> bool {
         bits & (TAG | TAKEN | self.0 & READS) == self.0 & (TAG | TAKEN)
     }
 
     /// Returns how many of some cells have an occupant that [conflicts](Self::conflicts_with). A writer's own cell does.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn conflicts_in(self, cells: &[AtomicU64]) -> usize {
         cells.iter().filter(|cell| self.conflicts_with(inspect(cell))).count()
     }
 
     /// Takes a cell if it is empty. Otherwise returns its bits.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn take(self, cell: &AtomicU64) -> Result<Cell, u64> {
         // SeqCst: comes before the request reads the key's other cells, its counts and the newest level. Relaxed on failure.
         cell.compare_exchange(0, self.0, Ordering::SeqCst, Ordering::Relaxed)?;
@@ -122,12 +122,12 @@ unsafe impl Send for Cell {}
 unsafe impl Sync for Cell {}
 
 impl Cell {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn of(word: &AtomicU64) -> Self {
         Self(NonNull::from(word))
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn address(self) -> usize {
         self.0.as_ptr().addr()
     }
@@ -135,19 +135,19 @@ impl Cell {
     /// Returns a number from which [`from_exposed`](Self::from_exposed) makes this cell again.
     ///
     /// It exposes the provenance, as a waiter keeps it in the same `u64` as the number of a queue in the table.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn expose(self) -> u64 {
         self.0.as_ptr().expose_provenance() as u64
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn from_exposed(address: u64) -> Self {
         let word = ptr::with_exposed_provenance_mut(address as usize);
         Self(NonNull::new(word).expect("a cell has an address"))
     }
 
     /// Starts to fetch the cell for [`clear`](Self::clear).
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn prefetch(self) {
         prefetch_for_write(self.0.as_ptr());
     }
@@ -157,7 +157,7 @@ impl Cell {
     /// # Safety
     ///
     /// The index is alive, and this is the only call for this occupant.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) unsafe fn clear(self) {
         // SAFETY: by the contract.
         // Release: the next grant sees the work of this lease, and its draw.
@@ -187,7 +187,7 @@ impl Cell {
     }
 
     /// Returns a number that is the same for all cells of a line, and rises by one from each to the next.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn cache_line(self) -> usize {
         self.address() / 64
     }

@@ -48,7 +48,7 @@ pub(super) fn round_down(tick: u64, slack: u64) -> u64 {
 struct Due(AtomicU64);
 
 impl Due {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn tick(&self) -> u64 {
         // SeqCst: if this misses a reset, the fence there comes after what the caller has published. For a scan, it
         // finds a due that was lowered before the scan reset the one above.
@@ -56,7 +56,7 @@ impl Due {
     }
 
     /// Makes this due by a tick.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn lower(&self, tick: u64) {
         if tick < self.tick() {
             // SeqCst: comes before the caller reads the due above this one.
@@ -66,7 +66,7 @@ impl Due {
     }
 
     /// Resets this. The caller then makes a fence, and scans all below it.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn reset(&self) {
         // Relaxed: the fence follows, so the scan sees the lease of any request that this overwrites.
         self.0.store(!NEVER, Ordering::Relaxed);
@@ -74,7 +74,7 @@ impl Due {
 }
 
 /// Returns whether a due has come.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 fn has_come(due: u64, now: u64) -> bool {
     due <= now.min(NEVER - 1)
 }
@@ -86,7 +86,7 @@ pub(super) struct SetBits(pub(super) u64);
 impl Iterator for SetBits {
     type Item = usize;
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn next(&mut self) -> Option<usize> {
         let lowest = NonZeroU64::new(self.0)?.trailing_zeros();
         self.0 &= self.0 - 1;
@@ -105,13 +105,13 @@ pub(crate) struct Revisit {
 
 impl Revisit {
     /// Asks for a visit at a tick, and not earlier.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn at(tick: u64) -> Self {
         Self { due: tick, tick }
     }
 
     /// Asks for a visit by a tick, or up to a quarter of `term` earlier if that is after `now`.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn by(now: u64, tick: u64, term: u64) -> Self {
         let early = round_down(tick, term / SCANS_PER_TERM);
         Self { due: if early > now { early } else { tick }, tick }
@@ -127,7 +127,7 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     #[allow(clippy::modulo_one, reason = "the models have one due per group")]
     pub(super) fn add(&mut self, line: usize, Revisit { due, tick }: Revisit) {
         let earliest = &mut self.dues[line / LINES_PER_DUE % DUES_PER_GROUP];
@@ -158,7 +158,7 @@ impl Dues {
         }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn prefetch(&self, line: usize) {
         prefetch(self.lines.as_ptr().wrapping_add(line / LINES_PER_DUE));
     }

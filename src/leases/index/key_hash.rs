@@ -8,13 +8,13 @@ pub(super) const LINE_BITS: u32 = 19;
 pub(crate) struct KeyHash(pub(crate) u32);
 
 impl KeyHash {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn tag(self) -> u8 {
         (self.0 >> 24) as u8
     }
 
     /// Returns the position of the key's line among so many, which is a power of two.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn position(self, lines: usize) -> usize {
         self.0 as usize & (lines - 1)
     }
@@ -27,17 +27,17 @@ pub(crate) struct Counted(pub(crate) u32);
 impl Counted {
     pub(crate) const BITS: u32 = LINE_BITS + 3;
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn new(level: usize, position: usize) -> Self {
         Self(((level + 1) << LINE_BITS | position) as u32)
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn level(self) -> usize {
         (self.0 >> LINE_BITS) as usize - 1
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn position(self) -> usize {
         self.0 as usize % (1 << LINE_BITS)
     }

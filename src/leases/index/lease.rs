@@ -48,33 +48,33 @@ pub(crate) enum Ending {
 }
 
 impl IndexedLease {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn new(token: Token, cell: Cell, until: Until, beginning: Beginning) -> Self {
         let status = until.time() << STATUS_BITS | beginning as u64;
         Self { token, deadline: Deadline::new(until), cell, status: AtomicU64::new(status) }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn status(&self) -> u64 {
         // Acquire: pairs with `end` and `end_waited`, which publish the release.
         self.status.load(Ordering::Acquire) & STATUS
     }
 
     /// Returns the deadline with which the lease was granted.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn first_deadline(&self) -> u64 {
         // Relaxed: these bits never change.
         self.status.load(Ordering::Relaxed) >> STATUS_BITS
     }
 
     /// Returns the word for a status.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn word(&self, status: u64) -> u64 {
         self.first_deadline() << STATUS_BITS | status
     }
 
     /// Returns how the lease has left the index, if it has.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn ending(&self) -> Option<Ending> {
         match self.status() {
             HELD | WAITED => None,
@@ -83,18 +83,18 @@ impl IndexedLease {
         }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn has_left(&self) -> bool {
         self.status() & ENDED != 0
     }
 
     /// Returns whether the lease is in the index and has no queue.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_held_without_queue(&self) -> bool {
         self.status() == HELD
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_waited(&self) -> bool {
         // SeqCst: a task that begins to wait finds the mark, or the request that sets it finds the wait.
         self.status.load(Ordering::SeqCst) & STATUS == WAITED
@@ -119,7 +119,7 @@ impl IndexedLease {
     }
 
     /// Records the end of a waited lease, under the lock of its queue.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn end_waited(&self, ending: Ending) {
         // Release: a thread that finds the lease ended finds the cell passed on.
         self.status.store(self.word(ending as u64), Ordering::Release);

@@ -37,19 +37,19 @@ impl Level {
         Self { lines, dues: Dues::new(len) }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn position(&self, hash: KeyHash) -> usize {
         hash.position(self.lines.len())
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn line(&self, hash: KeyHash) -> &Line {
         // SAFETY: the position is masked to below the length, which is not zero.
         unsafe { self.lines.get_unchecked(self.position(hash)) }
     }
 
     /// Returns the position of a cell's line, if it is of this level.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn position_of(&self, cell: Cell) -> Option<usize> {
         let position = cell.address().wrapping_sub(self.lines.as_ptr().addr()) / size_of::<Line>();
         (position < self.lines.len()).then_some(position)
@@ -104,7 +104,7 @@ pub(crate) struct Batch<'a> {
 
 impl Batch<'_> {
     /// Visits each cell. `visit` returns when its occupant needs the next visit, if it needs one.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn for_each(self, mut visit: impl FnMut(Cell) -> Option<Revisit>) {
         for &cell in self.cells {
             let cell = Cell::of(cell);

@@ -85,13 +85,13 @@ impl Index {
     }
 
     /// Returns the number of the newest level, which is how often the index has grown.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn newest(&self) -> usize {
         // SeqCst: pairs with `grow_after`. A request that misses a level has written before any request there.
         self.newest.load(Ordering::SeqCst) as usize
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn level(&self, number: usize) -> &Level {
         match self.further.get(number.wrapping_sub(1)) {
             Some(level) => level.get().expect("a level exists before its number is known"),
@@ -100,7 +100,7 @@ impl Index {
     }
 
     /// Returns the line of the first level for the keys at a position of any level.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     #[allow(clippy::modulo_one, reason = "the models have one line")]
     fn first_line(&self, position: usize) -> &Line {
         // SAFETY: the first level has so many lines.
@@ -108,7 +108,7 @@ impl Index {
     }
 
     /// Returns the level of a cell, and the position of its line there.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn locate(&self, cell: Cell) -> (&Level, usize) {
         self.first
             .position_of(cell)
@@ -123,25 +123,25 @@ impl Index {
         found.expect("a thread that knows a cell knows its level")
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn stripes(&self) -> &Stripes {
         // SAFETY: by the contract of `new`.
         unsafe { self.stripes.as_ref() }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn measures(&self) -> &Measures {
         // SAFETY: by the contract of `new`.
         unsafe { self.measures.as_ref() }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn hash<K: core::hash::Hash>(&self, key: &K) -> KeyHash {
         KeyHash(Hash::of(&self.hasher, key).bits() as u32)
     }
 
     /// Starts to fetch the line from which a key draws its tokens.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn prefetch_token(&self, hash: KeyHash) {
         prefetch_for_write(self.first_line(hash.position(LINES[0])));
     }
@@ -212,7 +212,7 @@ impl Index {
     }
 
     /// Like [`enter`](Self::enter), for a reader or writer, which reads no clock and asks for no scan.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn enter_newest(
         &self,
         hash: KeyHash,
@@ -367,7 +367,7 @@ impl Index {
     }
 
     /// Returns a cell that may have a lease on a key. Unlike [`matching_cells`](Self::matching_cells), this is only a hint.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn first_match(&self, hash: KeyHash) -> Option<Cell> {
         let cell = &self.first_line(hash.position(LINES[0])).cells()[0];
         if has_tag(peek(cell), hash) { Some(Cell::of(cell)) } else { self.oldest_match(hash) }
@@ -388,19 +388,19 @@ impl Index {
 
 impl Index {
     /// Draws a token for a key. All its tokens come from one counter, so growth cannot reorder them.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn draw_token(&self, hash: KeyHash) -> Token {
         self.first_line(hash.position(LINES[0])).draw()
     }
 
     /// Draws a token for a lease in the table.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn draw_for_counted(&self, counted: Counted) -> Token {
         self.first_line(counted.position()).draw()
     }
 
     /// Draws a token for the heir of a cell.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn draw_for_occupant(&self, cell: Cell) -> Token {
         self.first_line(self.locate(cell).1).draw()
     }
@@ -441,7 +441,7 @@ impl Index {
     ///
     /// The line becomes due up to a quarter of `term` earlier. Its due outlives the lease, so without that, each released
     /// lease would wake the sweeper once.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn scan_by(&self, cell: Cell, tick: u64, term: impl FnOnce() -> u64) {
         let (level, position) = self.locate(cell);
         // SAFETY: `locate` returns a position of the level.
@@ -449,7 +449,7 @@ impl Index {
     }
 
     /// Like [`scan_by`](Self::scan_by), for the cell that a request has taken at a spot.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn scan_spot_by(&self, spot: Spot<'_>, tick: u64, term: impl FnOnce() -> u64) {
         // SAFETY: a spot has a position of its level.
         unsafe { self.scan_line_by(spot.level, spot.position, tick, term) };
@@ -460,7 +460,7 @@ impl Index {
     /// # Safety
     ///
     /// `position` is that of a line of `level`.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     unsafe fn scan_line_by(
         &self,
         level: &Level,
@@ -487,7 +487,7 @@ impl Index {
     }
 
     /// Makes sure that the sweeper scans by a tick whatever is due then.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn scan_dues_at(&self, tick: u64) {
         // SAFETY: by the contract of `new`.
         unsafe { self.timers.as_ref() }.standing_by(tick);

@@ -14,7 +14,7 @@ const TOKEN: usize = 6;
 const TOKEN_STEP: u64 = 2 * TAKEN;
 
 /// Returns how many cells a line of a level has.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 pub(super) fn capacity(level: usize) -> usize {
     if level == 0 { WORDS.min(TOKEN) } else { WORDS }
 }
@@ -24,12 +24,12 @@ pub(super) fn capacity(level: usize) -> usize {
 pub(super) struct Classes(pub(super) u16);
 
 impl Classes {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn of_tag(tag: u8) -> Self {
         Self(1 << (tag % 16))
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn contains(self, hash: KeyHash) -> bool {
         self.0 & Self::of_tag(hash.tag()).0 != 0
     }
@@ -45,13 +45,13 @@ impl Summary {
     const ONE: u64 = 1 << 32;
 
     /// Returns the classes of the table's users. A class stays until the count is 0.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn counted(self) -> Classes {
         Classes((self.0 >> Self::COUNTED_SHIFT) as u16)
     }
 
     /// Returns the classes that have left all older levels for good.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn drained(self) -> Classes {
         Classes(self.0 as u16)
     }
@@ -66,13 +66,13 @@ pub(super) struct Line {
 
 impl Line {
     /// Returns the cells. A token counter among them never looks taken.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn cells(&self) -> &[AtomicU64] {
         &self.words[..WORDS]
     }
 
     /// Returns a bit for each taken cell, as a hint.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn taken(&self) -> u32 {
         // Without branches, which would be unpredictable.
         let mut taken = 0_u32;
@@ -83,7 +83,7 @@ impl Line {
     }
 
     /// Returns a free cell of a line on a level, as a hint.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn free_cell(&self, level: usize) -> Option<&AtomicU64> {
         self.words[..capacity(level)].get(self.taken().trailing_ones() as usize)
     }
@@ -101,14 +101,14 @@ impl Line {
         }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn summary(&self) -> Summary {
         // SeqCst: pairs with the CAS in `count`, and acquires what came before `uncount` and `mark_drained`.
         Summary(self.summary.load(Ordering::SeqCst))
     }
 
     /// Returns 0 if a line of the first level has nothing beside its first cell.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn beside_first(&self) -> u64 {
         let mut others = self.summary().0;
         for cell in &self.words[1..capacity(0)] {
@@ -118,7 +118,7 @@ impl Line {
     }
 
     /// Returns the classes that have a cell or a count here.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn classes(&self) -> Classes {
         let mut classes = self.summary().counted();
         for cell in self.cells() {
@@ -155,7 +155,7 @@ impl Line {
     }
 
     /// Draws a token that is larger than all earlier ones of this line.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn draw(&self) -> Token {
         // AcqRel: if a successor in the table has drawn first, the caller then finds that its own lease was replaced.
         let last = self.words[TOKEN].fetch_add(TOKEN_STEP, Ordering::AcqRel);

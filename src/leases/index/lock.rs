@@ -23,7 +23,7 @@ pub(crate) struct IndexedLock {
 }
 
 impl IndexedLock {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn new(token: Token, cell: Cell, reads: bool) -> Self {
         Self { token, cell, state: AtomicU64::new(if reads { READS } else { 0 }) }
     }

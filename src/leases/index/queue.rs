@@ -199,7 +199,7 @@ pub(crate) enum NotCollected {
 }
 
 impl Waiters {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn at(&mut self, ticket: u32) -> &mut CellWaiter {
         &mut self.entries[ticket as usize]
     }
@@ -226,7 +226,7 @@ impl Waiters {
     }
 
     /// Frees the entry of a waiter that is in no queue.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn remove(&mut self, ticket: u32) {
         self.at(ticket).next = mem::replace(&mut self.free, ticket);
         self.used -= 1;
@@ -293,7 +293,7 @@ impl Waiters {
 
 impl StripeTimer {
     /// Makes the timer fire at a tick, unless it fires earlier anyway.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn fire_by(&mut self, tick: u64) {
         if tick < self.timer.tick() {
             self.reschedule(tick);
@@ -306,7 +306,7 @@ impl StripeTimer {
     }
 
     /// Makes the timer fire when a deadline of the queue's occupant has passed.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn check_after(&mut self, queue: &mut Queue, until: Until) {
         queue.check_at = until.time() + 1;
         self.fire_by(queue.check_at);
@@ -315,7 +315,7 @@ impl StripeTimer {
 
 impl Stripe {
     /// Returns the position of a cell's queue, if it has one.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn find(&mut self, cell: Cell) -> Option<usize> {
         match self.queues.iter().position(|queue| queue.cell == cell) {
             None if self.shelf.is_some() => self.unshelve(cell),
@@ -330,7 +330,7 @@ impl Stripe {
     }
 
     /// Adds a queue to the recent ones, and returns its position.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn add(&mut self, queue: Queue) -> usize {
         if self.queues.len() == RECENT_QUEUES {
             self.shelve_oldest();
@@ -403,7 +403,7 @@ impl Queues {
         })))
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     #[allow(clippy::modulo_one, reason = "the models have one stripe")]
     pub(crate) fn of_cell<'a>(&'a self, index: &'a Index, cell: Cell) -> CellQueue<'a> {
         CellQueue { index, stripe: &self.0[cell.cache_line() % STRIPES], cell }
@@ -498,7 +498,7 @@ impl Queues {
 
 impl<'a> CellQueue<'a> {
     /// Returns whether the cell points to the slot at an address.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_occupied_by(self, address: usize) -> bool {
         // SAFETY: the cell is of `index`.
         unsafe { self.cell.load() }.is_some_and(|it| it.address() == address)
@@ -581,7 +581,7 @@ impl<'a> CellQueue<'a> {
     }
 
     /// Points the cell to a request, which is the heir from now on.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn make_heir(
         self,
         queue: &mut Queue,

@@ -133,12 +133,12 @@ impl<K: Key> Holder<K> {
 
 // For the private holder of a `KeyedRwLock`.
 impl<K: Key> Holder<K> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn read_lock(&self, key: K) -> AcquireLock<K> {
         AcquireLock(PendingPermit::new(self.state(), key, Role::Shared(0)))
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn write_lock(&self, key: K) -> AcquireLock<K> {
         AcquireLock(PendingPermit::new(self.state(), key, Role::Exclusive))
     }
@@ -205,13 +205,13 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
         }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn failed(error: AcquireError) -> Self {
         Self { unsent: None, sent: Some(Box::new(Sent::Failed(error))), limits: UNLIMITED }
     }
 
     /// Makes the first attempt.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn start(
         (holder, key, role): (Arc<HolderState<K>>, K, Role),
     ) -> Result<Tenure<K>, (Tenure<K>, FirstTry)> {
@@ -399,13 +399,13 @@ request! {
 pub struct AcquireLock<K: Key>(PendingPermit<K, true>);
 
 impl<K: Key> AcquireLock<K> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn set_limits(&mut self, timeout: Option<Duration>, max_waiters: MaxWaiters) {
         self.0.limits.timeout = timeout;
         self.0.limits.max_waiters = max_waiters;
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn wait_for_lock(
         self,
         remaining: impl FnOnce(Duration) -> Duration,
@@ -413,7 +413,7 @@ impl<K: Key> AcquireLock<K> {
         self.0.wait(remaining).map(|(lease, _)| LockLease::new(lease))
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn poll_for_lock(
         &mut self,
         cx: &mut Context<'_>,

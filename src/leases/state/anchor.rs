@@ -72,7 +72,7 @@ impl<S: HasHolders> Anchored<S, Anchors<S>> {
     }
 
     /// Takes the spare of the calling thread's anchor. Nothing else refers to it.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn take_spare(&self) -> Option<Arc<S::Holder>> {
         // A load and a store suffice: only the anchor's thread takes the spare, and other threads only replace a null.
         let anchor = self.owner.by_thread.get()?;
@@ -130,7 +130,7 @@ impl<S: HasHolders, O> Anchored<S, O> {
     /// # Safety
     ///
     /// `owner` keeps the state alive.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     unsafe fn kept_by<P>(&self, owner: Arc<P>) -> Anchored<S, P> {
         // SAFETY: by the contract, and the copy is never dropped.
         Anchored { state: unsafe { ptr::read(&self.state) }, owner }
@@ -140,7 +140,7 @@ impl<S: HasHolders, O> Anchored<S, O> {
 impl<S: HasHolders, O> Deref for Anchored<S, O> {
     type Target = Arc<S>;
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn deref(&self) -> &Self::Target {
         &self.state
     }

@@ -39,12 +39,12 @@ impl Place {
     }
 
     /// Returns the cell of a place in the index.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn cell(self) -> Cell {
         Cell::from_exposed(self.queue)
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn ticket_in_index(self) -> u32 {
         (self.ticket & !Self::IN_INDEX) as u32
     }
@@ -115,43 +115,43 @@ impl Grant {
         if let Self::Table(handle) = self { Some(handle.local_id().token) } else { None }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn indexed(&self) -> Option<&IndexedLease> {
         if let Self::Apart(Apart::Indexed(indexed)) = self { Some(indexed) } else { None }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn lock(&self) -> Option<&IndexedLock> {
         if let Self::Apart(Apart::Lock(lock)) = self { Some(lock) } else { None }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn handle(&self) -> &Handle {
         if let Self::Table(handle) = self { handle } else { wrong_keeper() }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn permit(&self) -> &PermitGrant {
         if let Self::Apart(Apart::Permit(permit)) = self { permit } else { wrong_keeper() }
     }
 
     /// Returns the slot of a permit or a shared lease.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn slot(&self) -> u16 {
         self.as_remote().map_or_else(|| self.permit().entry.slot, |remote| remote.slot)
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn as_remote(&self) -> Option<&RemoteGrant> {
         if let Self::Apart(Apart::Remote(remote)) = self { Some(remote) } else { None }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn remote(&self) -> &RemoteGrant {
         self.as_remote().unwrap_or_else(|| wrong_keeper())
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn unshared(&self) -> &Deadline {
         if let Self::Apart(Apart::Unshared(UnsharedGrant { deadline, .. })) = self {
             deadline

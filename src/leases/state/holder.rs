@@ -93,7 +93,7 @@ unsafe impl<K: Key> Sync for HolderState<K> {}
 impl<K: Key> HasHolders for LeasesState<K> {
     type Holder = HolderState<K>;
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn reference(holder: &HolderState<K>) -> &Anchored<Self> {
         &holder.leases
     }
@@ -201,7 +201,7 @@ impl<K: Key> HolderState<K> {
     }
 
     /// Drops a reference. The last one becomes the spare of its anchor, if it can.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(in crate::leases) fn release(self: Arc<Self>) {
         if Arc::strong_count(&self) == 1 {
             self.recycle();
@@ -236,24 +236,24 @@ impl<K: Key> HolderState<K> {
         Self::with(source, self.leases.share(), self.name.clone(), self.terms, root)
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn source(&self) -> &Source<K> {
         // SAFETY: `leases` keeps the source alive.
         unsafe { self.source.as_ref() }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn backend(&self) -> &dyn Backend<K> {
         &*self.source().backend
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn keeper(&self) -> &dyn Keeper {
         // SAFETY: `leases` keeps the keeper alive.
         unsafe { self.keeper.as_ref() }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn time(&self) -> &dyn Timebase {
         // SAFETY: `leases` keeps the clock alive.
         unsafe { self.time.as_ref() }
@@ -272,24 +272,24 @@ impl<K: Key> HolderState<K> {
         self.leases.start_sweeper().map_or(NOT_GRANTING, now)
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(in crate::leases) fn may_grant_at(&self, now: u64) -> bool {
         const { assert!(Epoch::LAST_GRANT < NOT_GRANTING) };
         now < Epoch::LAST_GRANT && !self.is_ended()
     }
 
     /// Returns the lane for a request of the calling thread: the holder itself, unless it is contended.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn lane(self: &Arc<Self>) -> Arc<Self> {
         self.lanes().map_or(self, |lanes| &lanes[Lanes::Holders.current(LANES)]).clone()
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn lanes(&self) -> Option<&[Arc<Self>; LANES]> {
         self.lanes.get()?.as_ref()
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn permit_holder(&self) -> Option<&Arc<Self>> {
         self.permit_holder.get()?.as_ref()
     }
@@ -306,7 +306,7 @@ impl<K: Key> HolderState<K> {
     }
 
     /// Claims a slot for a request. May replace a lane by its holder.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(in crate::leases) fn claim_slot(self: &mut Arc<Self>) -> VacantSlot<TenureData<K>> {
         self.roster.claim_first(|| self.collided()).unwrap_or_else(|| self.claim_further_slot())
     }
@@ -420,7 +420,7 @@ impl<K: Key> HolderState<K> {
         self.root.as_ref().and_then(Weak::upgrade).unwrap_or_else(|| self.clone())
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(in crate::leases) fn is_ended(&self) -> bool {
         // SeqCst: a new request sees the flag, or the scan in `end` sees the request.
         self.is_ended.load(Ordering::SeqCst)

@@ -109,7 +109,7 @@ impl<K: Key> LeasesState<K> {
     }
 
     /// In a forked child, takes the distant deadlines from the leases of the parent's threads, once.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn notice_fork(&self) {
         // Acquire: pairs with the swap in `disown_parents_leases`.
         if self.generation.load(Ordering::Acquire) != fork::generation() {

@@ -49,13 +49,13 @@ pub(crate) enum Standing {
 }
 
 impl<K: Key> LeasesState<K> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(in crate::leases) fn index(&self) -> &Index {
         self.index.as_ref().expect("only leases with an index have cells")
     }
 
     /// Returns the queue of a cell.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn queue_of(self: &Arc<Self>, cell: Cell) -> CellQueue<'_> {
         self.queues.get().unwrap_or_else(|| self.create_queues()).of_cell(self.index(), cell)
     }
@@ -87,7 +87,7 @@ impl<K: Key> LeasesState<K> {
     }
 
     /// Takes steps 1 and 2. Returns the value of a cell, and what its slot has now, which may be another request.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn read_cell(
         &self,
         cell: Cell,
@@ -219,7 +219,7 @@ impl<K: Key> LeasesState<K> {
 }
 
 /// Asks for a visit by the first tick at which a lease can be reclaimed.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 fn revisit_at_expiry<K: Key>(tenure: &Tenure<K>, lease: &IndexedLease, now: u64) -> Revisit {
     let expired = lease.deadline.load().time().max(now) + 1;
     Revisit::by(now, expired, tenure.holder.terms.granted_ticks)

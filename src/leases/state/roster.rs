@@ -63,7 +63,7 @@ const RUN: usize = if cfg!(any(leasehold_loom, leasehold_tiny)) { 2 } else { 256
 const SEGMENTS: usize = if cfg!(leasehold_loom) { 5 } else { 31 };
 
 /// Returns the index in the header of a loose slot. Other free slots have none.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 fn loose_index(header: u64) -> Option<usize> {
     Some((header >> HIGH) as usize).filter(|index| *index != 0 && header & FREE != 0)
 }
@@ -119,14 +119,14 @@ impl<T> RosterSlot<T> {
         }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn header(&self) -> u64 {
         // Relaxed: a CAS confirms whatever is decided by it, and the index never changes.
         self.header.load(Ordering::Relaxed)
     }
 
     /// Claims a free slot. Fails if its header is no longer `header`.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn claim(&self, header: u64) -> bool {
         // Acquire: pairs with `Roster::free`, which follows the last use of the value. Relaxed on failure.
         self.header.compare_exchange(header, CLAIMED, Ordering::Acquire, Ordering::Relaxed).is_ok()
@@ -168,7 +168,7 @@ fn run_counts(slots: usize) -> Box<[AtomicU64]> {
 
 impl<T: Pooled> Segment<T> {
     /// Counts a slot that the caller has claimed, and returns it.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn count_claim(&self, offset: usize) -> VacantSlot<T> {
         if let Some(used) = self.used.get(offset / RUN) {
             // SeqCst: a scan that skips the run has set its flag before the caller reads it.
@@ -225,7 +225,7 @@ impl<T: Pooled> Roster<T> {
         }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn hinted(&self) -> Option<&RosterSlot<T>> {
         // Acquire: pairs with the store in `free`, so the slot's segment is visible.
         // SAFETY: slots live as long as the roster.
@@ -233,7 +233,7 @@ impl<T: Pooled> Roster<T> {
     }
 
     /// Returns whether a slot is loose. If not, the slot that is freed next is the first to be reused.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn has_loose_slot(&self) -> bool {
         self.hinted().is_some_and(|hinted| loose_index(hinted.header()).is_some())
     }
@@ -410,14 +410,14 @@ impl<T: Pooled> Roster<T> {
     }
 
     /// Returns the segment of an index and the offset in it. Slot 0 has none.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn segment(&self, index: usize) -> Option<(&Segment<T>, usize)> {
         let number = index.checked_ilog2()?;
         Some((self.segments.get()?.get(number as usize)?.get()?, index - (1 << number)))
     }
 
     /// Returns the id of a slot that the caller has claimed or refers to.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(in crate::leases) fn id(&self, index: usize) -> HolderId {
         self.segment(index).map_or(self.first_id, |(segment, offset)| segment.first_id.plus(offset))
     }
@@ -491,7 +491,7 @@ impl<T: Pooled> Roster<T> {
 }
 
 /// Returns the header. Aborts, as `Arc` does, before leaked references can overflow its count.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 fn abort_on_overflow(header: u64) -> u64 {
     if header & COUNT > COUNT / 2 {
         std::process::abort();
@@ -517,7 +517,7 @@ impl<T: Pooled> VacantSlot<T> {
     /// Returns the slot's address, for [`Entry::look_up`].
     ///
     /// It exposes the provenance, as a cell of the index cannot be an `AtomicPtr`: its tag needs 64 bits on every target.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(in crate::leases) fn address(&self) -> usize {
         self.slot.as_ptr().expose_provenance()
     }
@@ -527,7 +527,7 @@ impl<T: Pooled> VacantSlot<T> {
     /// # Safety
     ///
     /// The slot was claimed from the value's roster.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     unsafe fn write(&self, value: T) -> (&RosterSlot<T>, u64) {
         // SAFETY: the value keeps the roster alive.
         let slot = unsafe { self.slot.as_ref() };
@@ -544,7 +544,7 @@ impl<T: Pooled> VacantSlot<T> {
     /// # Safety
     ///
     /// As for [`write`](Self::write).
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(in crate::leases) unsafe fn publish(self, value: T) -> Entry<T> {
         // SAFETY: by the contract.
         let (slot, shared) = unsafe { self.write(value) };
@@ -585,14 +585,14 @@ unsafe impl<T: Pooled + Send + Sync> Send for Entry<T> {}
 unsafe impl<T: Pooled + Send + Sync> Sync for Entry<T> {}
 
 impl<T: Pooled> Entry<T> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn slot(&self) -> &RosterSlot<T> {
         // SAFETY: this reference keeps the value alive, and the value its roster.
         unsafe { self.0.as_ref() }
     }
 
     /// Returns the slot's address, for [`look_up`](Self::look_up).
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(in crate::leases) fn address(&self) -> usize {
         self.0.as_ptr().expose_provenance()
     }
@@ -603,7 +603,7 @@ impl<T: Pooled> Entry<T> {
     }
 
     #[cfg(not(leasehold_loom))]
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(in crate::leases) fn index(&self) -> usize {
         (self.slot().header() >> HIGH) as usize
     }
@@ -702,7 +702,7 @@ impl<T: Pooled> Entry<T> {
     /// # Safety
     ///
     /// The caller has dropped the last reference, which had this header.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     unsafe fn discard(slot: NonNull<RosterSlot<T>>, header: u64) {
         let index = (header >> HIGH) as usize;
         // SAFETY: the slot is private and has a value, which keeps the roster alive until after `free`.
@@ -716,7 +716,7 @@ impl<T: Pooled> Entry<T> {
 impl<T: Pooled> Deref for Entry<T> {
     type Target = T;
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn deref(&self) -> &T {
         // SAFETY: a slot with references has a value, and no thread writes it.
         unsafe { (*self.slot().value.get()).assume_init_ref() }

@@ -153,13 +153,13 @@ impl<T: Pooled + Send + Sync> Retired for Arc<Roster<T>> {
     }
 }
 
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 fn own<C>(caches: &[C; CACHES]) -> &C {
     &caches[Lanes::RosterCaches.current(CACHES)]
 }
 
 /// Returns all caches, beginning with the calling thread's.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 fn in_turn<C>(caches: &[C; CACHES]) -> impl Iterator<Item = &C> {
     let own = Lanes::RosterCaches.current(CACHES);
     (0..CACHES).map(move |step| &caches[(own + step) % caches.len()])

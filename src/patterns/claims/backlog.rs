@@ -43,7 +43,7 @@ struct Level {
 
 impl Level {
     /// Returns whether the next item is one whose delay has ended.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn is_delayed_next(&self, horizon: u64) -> bool {
         self.delayed.first().is_some_and(|delayed| {
             delayed.tick <= horizon && self.immediate.first().is_none_or(|other| delayed < other)
@@ -52,7 +52,7 @@ impl Level {
 }
 
 impl Backlog {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn horizon(&self) -> u64 {
         self.horizon
     }
@@ -64,12 +64,12 @@ impl Backlog {
     }
 
     /// Returns whether any item was added with a delay.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn has_delayed(&self) -> bool {
         self.delayed > 0
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn has_ready(&self) -> bool {
         self.immediate > 0
             || self.has_delayed() && self.first_delay().is_some_and(|end| end <= self.horizon)

@@ -14,7 +14,7 @@ pub(super) struct Dues {
 }
 
 impl Dues {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn insert(&mut self, due: u64, id: ClaimId, worker: u64) {
         self.checks.insert((due, id));
         if self.by_worker.is_some() {
@@ -32,7 +32,7 @@ impl Dues {
     }
 
     /// Removes the check of a claim, if it has one. `due` is what [`Claimed::due`](super::claimed::Claimed::due) returns.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn remove(&mut self, due: Option<u64>, id: ClaimId) {
         if let Some(due) = due {
             self.checks.remove((due, id));
@@ -40,7 +40,7 @@ impl Dues {
     }
 
     /// Returns the claim that is due first, and when.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn first(&self) -> Option<(u64, ClaimId)> {
         self.checks.first()
     }

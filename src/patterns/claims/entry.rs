@@ -65,7 +65,7 @@ impl<K: Key, T> Entry<K, T> {
     }
 
     /// Returns the item's claim, if it has this id.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn claim(&self, id: ClaimId) -> Option<&Claimed<K>> {
         match &self.stage {
             Stage::Claimed(claimed) if claimed.number == id.number => Some(claimed),

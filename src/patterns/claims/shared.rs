@@ -96,7 +96,7 @@ impl<K: Key, T> Shared<K, T> {
 
     /// Changes the state under the lock, and then serves the workers that wait. What the change returns is dropped by
     /// the caller, when the lock is free.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn change<R>(&self, change: impl FnOnce(&mut State<K, T>) -> R) -> R {
         let mut state = self.lock();
         let result = change(&mut state);
@@ -106,13 +106,13 @@ impl<K: Key, T> Shared<K, T> {
 
     /// Begins a change that needs no closure: the compiler does not always inline that, and what it returns is then
     /// moved through memory. [`unlock`](Self::unlock) ends the change.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn lock(&self) -> impl DerefMut<Target = State<K, T>> {
         self.state.lock()
     }
 
     /// Begins a change at the present time: items whose delay is over become ready first.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn lock_now(&self) -> impl DerefMut<Target = State<K, T>> {
         // A clock may be the user's code.
         let now = self.leases.now();
@@ -122,7 +122,7 @@ impl<K: Key, T> Shared<K, T> {
     }
 
     /// Ends a change. If workers wait, they are served.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn unlock(&self, state: impl DerefMut<Target = State<K, T>>) {
         if !state.is_quiet() {
             self.serve(state);

@@ -178,7 +178,7 @@ impl<K: Key, T> State<K, T> {
 
     /// Returns whether a change can end by just releasing the lock: nothing waits, and there is nothing to wake, drop or
     /// schedule.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn is_quiet(&self) -> bool {
         // All are nearly always empty, so one branch is cheaper than five.
         let is_idle = self.waiting.is_empty()
@@ -244,7 +244,7 @@ impl<K: Key, T> State<K, T> {
     }
 
     /// Returns a claim, if it is the current one of its item.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn claimed(&mut self, id: ClaimId) -> Option<&mut Claimed<K>> {
         match &mut self.entries.get_mut(id.entry)?.stage {
             Stage::Claimed(claimed) if claimed.number == id.number => Some(claimed),

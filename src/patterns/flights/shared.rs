@@ -71,7 +71,7 @@ impl<K: Key, T> Stripe<K, T> {
         FlightId { hash, index }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn change<R>(&mut self, id: FlightId, change: impl FnOnce(&mut Flight<K, T>) -> R) -> R {
         let flight = &mut self.flights[id.index];
         self.open -= usize::from(flight.is_open());

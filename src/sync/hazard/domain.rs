@@ -82,7 +82,7 @@ impl Domain {
 pub(crate) struct Protection<'a>(&'a Hazard);
 
 impl Drop for Protection<'_> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn drop(&mut self) {
         self.0.clear();
     }

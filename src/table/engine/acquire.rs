@@ -192,7 +192,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Grants a slot that was found under a pin, if one CAS can.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn grant_pinned(
         &self,
         found: SlotRef<'_, K>,

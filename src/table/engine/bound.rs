@@ -57,17 +57,17 @@ impl ValueId {
     }
 
     /// Returns the value of the lease in a slot. `None` means that the lease has ended since its word was loaded.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn in_slot<K>(found: &SlotRef<'_, K>) -> Option<Self> {
         Self::decode(found.slot.holder_of(found.word.stamp())?)
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn decode(holder: HolderId) -> Option<Self> {
         holder.get().checked_sub(Self::FIRST_HOLDER).map(|id| Self(id as u32))
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn encode(self) -> HolderId {
         HolderId::from_bits(u64::from(self.0) + Self::FIRST_HOLDER).expect("a holder has 46 bits")
     }
@@ -107,40 +107,40 @@ pub(crate) struct Seen<'g, K> {
 }
 
 impl<'g, K> Seen<'g, K> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn new(hash: Hash, found: SlotRef<'g, K>, now: u64) -> Self {
         Self { hash, found, now, time: found.page.time(now) }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn token(&self) -> Token {
         slot::token(self.found.slot.identity(), self.found.word.stamp())
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn lease(&self) -> Known {
         Known { hash: self.hash, token: self.token() }
     }
 
     /// Returns the id of the value. `None` means that the lease has ended since.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn value_id(&self) -> Option<ValueId> {
         ValueId::in_slot(&self.found)
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_session(&self) -> bool {
         self.found.word.is_bound()
     }
 
     /// Returns the ticks until the lease expires, or `u64::MAX` for never.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn left(&self) -> u64 {
         self.found.word.ticks_left(self.time, self.now)
     }
 
     /// Returns whether the slot has the wanted lease, and that has not expired.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn is_valid(&self, wanted: Wanted) -> bool {
         let is_wanted = match wanted {
             Wanted::Session => self.is_session(),
@@ -151,7 +151,7 @@ impl<'g, K> Seen<'g, K> {
     }
 
     /// Returns whether the slot had the word also when the clock was read.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_current(&self) -> bool {
         self.found.slot.is_still(self.found.word)
     }
@@ -304,7 +304,7 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
     /// Counts a deadline that was just set from now instead, if the thread was preempted since it read the clock.
     ///
     /// `patience` is for how many ticks after that reading the lease would have lasted without the new deadline.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn recount(&self, set: Seen<'_, K>, ticks: u64, patience: u64, pinned: &Pinned) {
         let now = self.engine.clock.now();
         let elapsed = now.saturating_sub(set.now);
@@ -333,7 +333,7 @@ pub(crate) enum Phase {
 // ---- ending ----------------------------------------------------------------------------------------
 
 /// Returns the counter of the sessions that a caller has ended.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 fn counter_of(cause: Cause) -> Counter {
     if cause == Cause::Released { Counter::Release } else { Counter::Revocation }
 }
@@ -372,7 +372,7 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
     }
 
     /// Has the sweeper evict the key of a session that was just removed. Its deadline may be days away, or never come.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn schedule_eviction(&self, removed: &Seen<'_, K>) {
         let retained_until = removed.time + 2 * self.engine.limits.retention;
         self.engine.schedule_expiration(removed.found.page, retained_until);

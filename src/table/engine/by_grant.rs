@@ -91,7 +91,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Releases a lease without a pin. Returns `None` if the slow path must decide.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn release_peeked(&self, id: GrantId) -> Option<()> {
         // A report clones the key, which needs a pin. A subscription that begins after this sets the waited bit.
         if self.events.emits(EndCause::Released) {

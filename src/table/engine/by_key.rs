@@ -23,12 +23,12 @@ pub(crate) trait Locate<K>: Copy {
 
 /// Finds the slot by comparing keys.
 impl<K: Borrow<Q>, Q: Eq + ?Sized> Locate<K> for (Hash, &Q) {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn hash(self) -> Hash {
         self.0
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn search(self, page: &Page<K>, pinned: &Pinned) -> Option<(usize, Word)> {
         page.search(self.0, self.1, pinned)
     }
@@ -62,13 +62,13 @@ pub(crate) enum LaterDeadline {
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Hashes a key.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn locate<'k, Q: core::hash::Hash + ?Sized>(&self, key: &'k Q) -> (Hash, &'k Q) {
         (Hash::of(&self.hasher, key), key)
     }
 
     /// Hashes a key that is probably new, and prefetches the slots up to an unused one, where its search ends.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn locate_new(&self, key: &K) -> Hash {
         let hash = Hash::of(&self.hasher, key);
         let below_shard = hash.below_shard(self.limits.shard_bits);

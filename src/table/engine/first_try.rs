@@ -129,7 +129,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 }
 
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 fn is_busy<K>(SlotRef { page, word, .. }: SlotRef<'_, K>, now: u64) -> bool {
     word.is_waited() || word.is_held_at(page.time(now))
 }

@@ -77,7 +77,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// 2. Exchange the word. If that succeeds, the page was in use, and what was read of it belongs to the word: no
     ///    word's value comes back, and the time of a draft is beyond every tick.
     /// 3. Store the holder. The hazard pointer keeps the page from another life until this is done.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn grant_peeked(
         &self,
         found: SlotRef<'_, K>,
@@ -107,7 +107,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Counts a refusal and makes the error. Inlined, so that the error is made where it is returned.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn refused(
         &self,
         Refusal { holder, token, ticks }: Refusal,
@@ -202,7 +202,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
     /// Makes sure that the sweeper looks at a lease that was just granted when the lease is over. The caller has the
     /// page pinned or protected.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn schedule_expiration(&self, page: &Page<K>, deadline: u64) {
         if !self.is_expiration_scheduled(page, deadline) {
             self.due_pages.add(page, past(deadline));
@@ -210,7 +210,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Returns whether the sweeper looks at a page when a lease with this deadline is over.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_expiration_scheduled(&self, page: &Page<K>, deadline: u64) -> bool {
         !page.due.is_after(past(deadline))
     }

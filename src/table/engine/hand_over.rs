@@ -126,7 +126,7 @@ struct GrantedWaiter {
 
 impl<K: Key> Shard<K> {
     /// Hands what is in a waited word to the first waiter, or makes the slot vacant if all waiters have left.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn hand_over<S: BuildHasher>(
         &self,
         found: &SlotRef<'_, K>,

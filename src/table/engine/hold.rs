@@ -35,14 +35,14 @@ use crate::table::store::word::{Cause, DEADLINE_MAX, RenewStep, State, Word};
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Returns the page and the slot in which the lease was last seen.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn deref<'a>(&'a self, handle: &Handle) -> (&'a Page<K>, &'a Slot<K>) {
         // SAFETY: handles are used with the table that made them, which `self` keeps.
         unsafe { handle.at().get() }
     }
 
     /// Returns how long the lease is still valid, or why it is over.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn check(&self, handle: &Handle) -> Result<Valid, Lost> {
         self.check_fast(handle).map_or_else(|| self.check_slow(handle.id, Some(handle)), Ok)
     }
@@ -111,13 +111,13 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     ///
     /// The fast path does not read the clock: if the exchange from the lease's own word succeeds, no other holder was
     /// granted the resource meanwhile.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn release(&self, handle: &Handle) -> Result<(), Lost> {
         self.release_as(handle, Handle::id)
     }
 
     /// Like [`release`](Self::release). `id` returns the grant's identity in this table.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn release_as(
         &self,
         handle: &Handle,

@@ -193,7 +193,7 @@ where
 
     /// Repeats an insertion whose announcement has failed, with the same slot. Giving that back would use up a stamp,
     /// and its next key would skip probation.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn retry_claim<'g, Q, S>(
         &self,
         claimed: ClaimedSlot<'g, K>,
@@ -313,7 +313,7 @@ pub(crate) struct NewKey<'g, K> {
 
 impl<'g, K: 'static> NewKey<'g, K> {
     /// Claims a free slot and writes the key into it. Returns `None` if the page is full.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn claim(self, identity: u64, time: u64, waited: bool) -> Option<ClaimedSlot<'g, K>> {
         let Self { page, free, hash, key, reserved } = self;
         let index = page.claim(hash, free, time, waited)?;

@@ -28,7 +28,7 @@ const CHURN_INSERTIONS_MAX: usize = SLOTS - SLOTS / 6;
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Returns whether a page with this insertion word is replaced before it takes another key.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn has_churned(&self, seen: InsertionWord) -> bool {
         seen.count() >= CHURN_INSERTIONS_MAX && self.admission.is_evicting()
     }

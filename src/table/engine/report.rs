@@ -41,7 +41,7 @@ impl<K> Hub<K> {
     ///
     /// The lease is over whatever its key does: a panic only loses the report. Its slot may have the next lease, so the
     /// caller has read the holder before, and nothing says for how long it was held.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn report_late(
         &self,
         report: &mut Option<EndEvent<K>>,

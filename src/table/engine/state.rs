@@ -72,7 +72,7 @@ impl<K, S, C> Engine<K, S, C> {
     }
 
     /// Returns the shard of a hash that is given as [`Hash::below_shard`].
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn shard_of(&self, below_shard: u64) -> &Shard<K> {
         let index = below_shard as usize & (self.shards.len() - 1);
         // SAFETY: the number of shards is a power of two, so the mask leaves an index below it.
@@ -96,13 +96,13 @@ impl<K, S, C> Engine<K, S, C> {
     }
 
     /// Begins an operation. Every page that it finds under the pin stays in its life until the pin ends.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn pin(&self) -> Pinned<'_> {
         self.stripes.pin()
     }
 
     /// Returns the page of a hash under a pin, like [`Shard::page`], for a caller that searches it next.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn page<'g>(&self, hash: Hash, pinned: &'g Pinned) -> &'g Page<K> {
         self.shortcut.prefetch(hash);
         match self.try_page(hash, |page| pinned.protect(page)) {
@@ -113,7 +113,7 @@ impl<K, S, C> Engine<K, S, C> {
     }
 
     /// Like [`Directory::try_page`](crate::table::store::directory::Directory::try_page), and prefetches the hash's first slots.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn try_page(
         &self,
         hash: Hash,
@@ -168,7 +168,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
     /// Returns the term of a renewal in ticks, rounded down. Returns an error if the term is not allowed. Unlike a
     /// grant, a renewal is allowed also when the table is closed.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn renewal_ticks(&self, term: Duration) -> Result<u64, RenewError> {
         self.term_ticks(term).or_else(|_| self.renewal_ticks_slow(term))
     }

@@ -242,7 +242,7 @@ impl<K: Key, S: BuildHasher> Visit<'_, '_, K, S> {
         self.page.slot(index).word_for_visit()
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn count(&mut self, ended: Option<EndEvent<K>>) {
         self.swept.expired += 1;
         if self.ctx.events.sink().is_some() {

@@ -59,7 +59,7 @@ impl Causes {
     }
 
     /// Returns a bit for each cause in the set.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) const fn bits(self) -> u64 {
         self.0 as u64
     }

@@ -116,25 +116,25 @@ pub(crate) struct Reports(u64);
 
 impl Reports {
     /// Returns whether there is anything to do.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_on(self) -> bool {
         self.0 != 0
     }
 
     /// Returns whether the table stores when each lease was granted.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_timed(self) -> bool {
         self.0 & TIMED != 0
     }
 
     /// Returns whether the table reports ends of a cause.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn emits(self, cause: EndCause) -> bool {
         self.0 & Causes::of(cause).bits() != 0
     }
 
     /// Returns whether the table was closed, and grants nothing any more.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_table_closed(self) -> bool {
         self.0 & TABLE_CLOSED != 0
     }
@@ -230,7 +230,7 @@ impl<K> Hub<K> {
     }
 
     /// Returns what a grant must do for reports now.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn reports(&self) -> Reports {
         // SeqCst: a grant has exchanged its word before. If it does not find that releases are reported, the thread
         // that subscribes finds the lease: see `subscribe`.
@@ -238,13 +238,13 @@ impl<K> Hub<K> {
     }
 
     /// Returns whether the table stores when each lease was granted.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_timed(&self) -> bool {
         self.reports().is_timed()
     }
 
     /// Returns whether the table reports ends of a cause.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn emits(&self, cause: EndCause) -> bool {
         self.reports().emits(cause)
     }

@@ -69,7 +69,7 @@ impl<K> Directory<K> {
         Self { newest: AtomicPtr::new(array.into_raw()), shortcut }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn array(&self) -> Array<K> {
         // Acquire: pairs with the Release of `double`, so that this thread sees the array filled.
         let newest = self.newest.load(Ordering::Acquire);
@@ -78,7 +78,7 @@ impl<K> Directory<K> {
     }
 
     /// Returns the entry of a hash in the newest array.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn find(&self, below_shard: u64) -> &array::PageEntry<K> {
         // SAFETY: arrays are freed when the directory is dropped.
         unsafe { self.array().entry(below_shard) }
@@ -118,7 +118,7 @@ impl<K> Directory<K> {
 
     /// Returns the page of a hash, which the pin protects from now on. It may have been replaced: then it has
     /// successors.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn page<'g>(&self, below_shard: u64, pinned: &'g Pinned) -> &'g Page<K> {
         match self.try_page(below_shard, |page| pinned.protect(page)) {
             // SAFETY: the pin protects the page.
@@ -129,7 +129,7 @@ impl<K> Directory<K> {
 
     /// Passes the page of a hash to `protect`, which announces it in a hazard pointer. Returns the page if it is
     /// protected now, and `None` if its entry has changed or moved.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn try_page(
         &self,
         below_shard: u64,

@@ -52,7 +52,7 @@ impl DueTick {
 
     /// Returns whether the page is due after `tick`, so that the caller must [lower](Self::lower) the due tick. The
     /// caller has exchanged the word of a lease that ends at `tick` before.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_after(&self, tick: u64) -> bool {
         seq_cst();
         // SeqCst: as the exchange before it. Either this load finds the tick that `visit` raised, or that visit finds

@@ -42,13 +42,13 @@ pub(crate) struct Handle {
 
 impl Handle {
     /// Returns whether the slot still has the resource of the lease, in the same incarnation.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_in<K>(&self, slot: &Slot<K>) -> bool {
         slot.identity() == self.identity
     }
 
     /// Returns the slot in which the lease was found last.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn at<K>(&self) -> SlotPtr<K> {
         self.at.load().cast()
     }
@@ -94,7 +94,7 @@ impl Handle {
         done
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn note_use(&self, time: u64) {
         // Relaxed, both: it only says how recently the resource was used.
         if self.since.load(Ordering::Relaxed) != REPORTED {
@@ -126,7 +126,7 @@ impl Handle {
         GrantId { token: slot::token(self.identity, self.word().stamp()), ..self.id }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn word(&self) -> Word {
         // Acquire: pairs with the Release in `follow`. The word itself is only compared.
         Word::from_bits(self.word.load(Ordering::Acquire))
@@ -166,7 +166,7 @@ pub(crate) struct Valid {
 
 impl Valid {
     /// Returns whether the lease can be renewed, and has at least so many ticks left without that.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn lasts(self, ticks: u64) -> bool {
         !self.closing && self.remaining >= ticks
     }

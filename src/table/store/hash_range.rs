@@ -35,7 +35,7 @@ impl HashRange {
     }
 
     /// Returns whether the range that is packed in `bits` has a hash, which is given as `Hash::below_shard`.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn packed_contains(bits: u64, below_shard: u64, shard_bits: u32) -> bool {
         let depth = bits & ((1 << DEPTH_BITS) - 1);
         let prefix = below_shard & !(u64::MAX >> depth);

@@ -69,7 +69,7 @@ impl Hash {
 
 /// Prefetches a page's header and the two cache lines in which a search for the hash begins, while the caller reads the
 /// clock and pins itself.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 pub(crate) fn prefetch_home<K>(page: *const Page<K>, hash: Hash) {
     prefetch(page);
     let home = page.wrapping_byte_add(Page::<K>::offset_of(hash.home()));
@@ -143,7 +143,7 @@ impl<K> Page<K> {
     /// # Safety
     ///
     /// `index` is below [`SLOTS`].
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) unsafe fn slot_at(&self, index: usize) -> &Slot<K> {
         debug_assert!(index < SLOTS);
         // SAFETY: by the contract the index is below the number of slots.
@@ -151,7 +151,7 @@ impl<K> Page<K> {
     }
 
     /// Returns the offset of a slot within a page, in bytes.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) const fn offset_of(index: usize) -> usize {
         core::mem::offset_of!(Self, slots) + index * size_of::<Slot<K>>()
     }
@@ -168,7 +168,7 @@ impl<K> Page<K> {
     }
 
     /// Prefetches the slots that a search for an absent key typically passes in a well-filled page.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn prefetch_probe(&self, hash: Hash) {
         let slots_per_line = (64 / size_of::<Slot<K>>()).max(1);
         for step in (0..SLOTS / 4).step_by(slots_per_line) {
@@ -192,7 +192,7 @@ impl<K> Page<K> {
 
     /// Returns the page's time at a tick of the clock. Returns `None` for a draft, and if the clock has stepped back to
     /// before the floor. The caller has loaded the word before, and exchanges it afterwards.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn time_ahead(&self, now: u64) -> Option<u64> {
         // Acquire, both: the caller's exchange comes after them. If they are of a later life, it fails.
         let base = self.base.load(Ordering::Acquire);
@@ -235,7 +235,7 @@ impl<K> Page<K> {
     /// the floor. Returns `None` if that tick is past, and for a draft.
     ///
     /// The processor can do everything except one subtraction before the clock is read.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn ticks_until(&self, tick: u64, now: u64) -> Option<u64> {
         // Acquire, both: as in `time`.
         let base = self.base.load(Ordering::Acquire);
@@ -260,7 +260,7 @@ impl<K> Page<K> {
 
     /// Returns whether a tick belongs to this life of the page, and the page is no draft. The caller has loaded the
     /// word before, and exchanges it afterwards.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_of_life(&self, tick: u64) -> bool {
         // Acquire: a draft's floor is later than every tick, and the mark is cleared only after the words of that life
         // were stored. So a thread that finds the floor of a later life finds those words, too, and its exchange fails.
@@ -340,7 +340,7 @@ impl<K> Page<K> {
     ///
     /// With `u64` keys two slots share a cache line. The search goes from the home's line to the next ones, and looks
     /// at both slots of a line; first at the left one if the home is a left one, and else at the right one.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn probe(&self, hash: Hash) -> impl Iterator<Item = (usize, &Slot<K>)> {
         self.probe_from(hash, hash.home())
     }
@@ -367,7 +367,7 @@ impl<K> Page<K> {
     /// Returns the index of the key's slot, and its word. Dead slots do not count.
     ///
     /// `None` means that at some time during the search the key was not in the page.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn search<Q>(&self, hash: Hash, key: &Q, _pinned: &Pinned) -> Option<(usize, Word)>
     where
         K: Borrow<Q>,

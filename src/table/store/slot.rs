@@ -208,7 +208,7 @@ impl<K> Slot<K> {
     }
 
     /// Returns the word if the slot is published and not dead, its tag is that of the hash, and it `matches`.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn find(&self, hash: Hash, matches: impl Fn(&Self) -> bool) -> Option<Word> {
         if !hash.is_tag_of(self.identity()) {
             return None;
@@ -219,7 +219,7 @@ impl<K> Slot<K> {
 
     /// Returns whether the slot can be granted by a single exchange: it is vacant, its page is not being replaced, no
     /// request waits, and the last winner has stored its id.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_grantable(&self, word: Word) -> bool {
         // The first comparison decides for nearly all slots; see `is_recording_over`.
         word.is_plainly_released() || word.is_plainly_vacant() && self.is_holder_recorded(word)
@@ -243,7 +243,7 @@ impl<K> Slot<K> {
     /// Returns the holder of the lease of `stamp`. The outer option is `None` if its winner has not stored its id yet,
     /// and the inner one if the slot was never granted. Unlike [`holder_of`](Self::holder_of), this saves a comparison
     /// if the caller passes the inner option on.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn recorded_holder(&self, stamp: u64) -> Option<Option<HolderId>> {
         // Acquire: pairs with the Release of `record_holder`, and keeps the second look at the word behind this load.
         let (of, holder) = word::holder_parts(self.holder.load(Ordering::Acquire));
@@ -311,7 +311,7 @@ impl<K> Slot<K> {
     }
 
     /// Returns whether keys of this type can be read without a pin.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn can_peek() -> bool
     where
         K: 'static,
@@ -324,7 +324,7 @@ impl<K> Slot<K> {
     /// # Safety
     ///
     /// [`can_peek`](Self::can_peek) returns `true`.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) unsafe fn peek_key(&self) -> K {
         // SAFETY: by the contract keys can be peeked at, and a page's memory is initialised with zeroes.
         unsafe { self.key.peek() }

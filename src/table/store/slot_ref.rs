@@ -34,14 +34,14 @@ unsafe impl<K: Send + Sync> Send for SlotPtr<K> {}
 unsafe impl<K: Send + Sync> Sync for SlotPtr<K> {}
 
 impl<K> SlotPtr<K> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn new(page: &Page<K>, index: usize) -> Self {
         debug_assert!(index < SLOTS);
         Self(NonNull::from(page).map_addr(|addr| addr | index))
     }
 
     /// Changes the key type, which a handle does not have.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn cast<Q>(self) -> SlotPtr<Q> {
         SlotPtr(self.0.cast())
     }
@@ -55,7 +55,7 @@ impl<K> SlotPtr<K> {
     /// # Safety
     ///
     /// The table of the page outlives the result.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) unsafe fn get<'a>(self) -> (&'a Page<K>, &'a Slot<K>) {
         let index = self.0.addr().get() & INDEX_MASK;
         let page = self.0.as_ptr().map_addr(|addr| addr & !INDEX_MASK);
@@ -77,7 +77,7 @@ impl<K> AtomicSlotPtr<K> {
         Self(AtomicPtr::new(at.0.as_ptr()))
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn load(&self) -> SlotPtr<K> {
         // Acquire: pairs with the Release of `store`, so that this thread sees the page's memory initialised.
         let at = self.0.load(Ordering::Acquire);

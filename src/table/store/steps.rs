@@ -1,7 +1,7 @@
 //! Counts the steps of loops that must not grow with the table, so that tests need no timing.
 
 /// Counts one step of the calling thread. Outside the unit tests this does nothing.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 pub(crate) fn count_step() {
     #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
     STEPS.with(|steps| steps.set(steps.get() + 1));

@@ -91,7 +91,7 @@ pub(crate) enum State {
 
 /// Returns the first tick that is past a deadline, at which another holder can be granted the resource. At the deadline
 /// itself a lease is neither valid nor reclaimable: its holder may have read the clock just before another thread did.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 pub(crate) const fn past(deadline: u64) -> u64 {
     deadline + 1
 }
@@ -264,13 +264,13 @@ impl Word {
     }
 
     /// Returns whether the word is vacant, and neither frozen nor waited.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_plainly_vacant(self) -> bool {
         self.0 & PLAIN_MASK == State::Vacant as u64
     }
 
     /// Returns whether the word is [plainly vacant](Self::is_plainly_vacant) and [released](Self::is_released).
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_plainly_released(self) -> bool {
         self.0 & (CAUSE_MASK << TICK_SHIFT | PLAIN_MASK) == State::Vacant as u64
     }
@@ -290,7 +290,7 @@ impl Word {
     }
 
     /// Returns whether there is a lease in the word, and the word is neither frozen nor waited.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_plainly_leased(self) -> bool {
         // The leased states are the largest values below the two bits.
         let state = self.0 & PLAIN_MASK;
@@ -298,7 +298,7 @@ impl Word {
     }
 
     /// Returns whether there is a lease in the word that its holder can renew at `now`, and the word is not frozen.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_held_at(self, now: u64) -> bool {
         self.0 & (STATE_MASK | FROZEN) == State::Held as u64 && now < self.tick()
     }
@@ -330,7 +330,7 @@ impl Word {
 
     /// Grants a plainly vacant slot until `deadline` (`Vacant → Held`). Returns `None` if the slot is dead. Most grants
     /// go this way.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn granted_unless_dead(self, deadline: u64) -> Option<Self> {
         debug_assert!(self.is_plainly_vacant());
         (self.stamp() != STAMP_MAX).then(|| self.granted(deadline))
@@ -339,7 +339,7 @@ impl Word {
     /// Grants the slot until `deadline`, with the next stamp (any published state, or an announced
     /// claim, `→ Held`). The caller has checked
     /// that there is a next stamp.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn granted(self, deadline: u64) -> Self {
         debug_assert!(deadline <= TICK_MAX && self.stamp() < STAMP_MAX);
         let stamp = (self.0 & STAMP_MASK << STAMP_SHIFT) + STAMP_ONE;
@@ -355,7 +355,7 @@ impl Word {
     }
 
     /// Renews a lease until `deadline` (`Held → Held`).
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn renewed(self, deadline: u64) -> Self {
         debug_assert!(deadline <= TICK_MAX);
         Self(self.0 & ((1 << TICK_SHIFT) - 1) | deadline << TICK_SHIFT)

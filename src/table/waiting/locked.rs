@@ -23,7 +23,7 @@ impl Default for LockedQueues {
 impl LockedQueues {
     /// Locks the queues. No code of the user's runs while they are locked: wakers, keys and handles are taken out, and
     /// dropped afterwards.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn lock(&self) -> impl DerefMut<Target = Queues> {
         self.queues.lock()
     }

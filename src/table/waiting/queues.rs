@@ -219,7 +219,7 @@ impl Queues {
     }
 
     /// Takes the first waiter out of its queue, and gives it its lease. Returns the signal that wakes it.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn grant(&mut self, first: FirstWaiter, handle: Handle) -> Waker {
         self.finish(self.queues[first.queue].first, Ok(handle))
     }
@@ -257,7 +257,7 @@ impl Queues {
     }
 
     /// Removes a waiter that has an outcome. Its signal was taken out when it was woken.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn collect(&mut self, ticket: Ticket) -> WaitOutcome {
         let outcome = self.waiters.remove(ticket.0);
         if self.waiters.is_empty() && self.waiters.capacity() > KEPT_WAITERS {

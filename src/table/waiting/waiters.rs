@@ -123,14 +123,14 @@ impl Waiters {
     }
 
     /// Returns a waiter, unless it has an outcome.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn get_mut(&mut self, index: u32) -> Option<&mut Waiter> {
         let WaiterEntry::Waiting(waiter) = &mut self.entries[index as usize] else { return None };
         Some(waiter)
     }
 
     /// Replaces a waiter by its outcome. The caller unlinks it.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn finish(&mut self, index: u32, outcome: WaitOutcome) -> Waiter {
         self.waiting -= 1;
         match mem::replace(&mut self.entries[index as usize], WaiterEntry::Done(outcome)) {
@@ -140,7 +140,7 @@ impl Waiters {
     }
 
     /// Frees the entry of a finished waiter, and returns its outcome.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn remove(&mut self, index: u32) -> WaitOutcome {
         let next = mem::replace(&mut self.free, index);
         self.used -= 1;
@@ -154,7 +154,7 @@ impl Waiters {
 impl Index<u32> for Waiters {
     type Output = Waiter;
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn index(&self, index: u32) -> &Waiter {
         match &self.entries[index as usize] {
             WaiterEntry::Waiting(waiter) => waiter,
@@ -164,7 +164,7 @@ impl Index<u32> for Waiters {
 }
 
 impl IndexMut<u32> for Waiters {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn index_mut(&mut self, index: u32) -> &mut Waiter {
         self.get_mut(index).expect("a queue links only waiters")
     }

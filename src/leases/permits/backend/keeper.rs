@@ -18,7 +18,7 @@ use crate::table::store::handle::Valid;
 const FOREVER: Valid = Valid { remaining: u64::MAX / 2, closing: false };
 
 /// Sets the holder's copy of the deadline. The caller holds the shard's lock.
-#[cfg_attr(not(debug_assertions), inline(always))]
+#[inline(always)]
 fn cache(lease: &PermitGrant, deadline: u64) {
     // Relaxed: it publishes nothing else, and the lock orders it before the next grant.
     lease.deadline.store(deadline, Ordering::Relaxed);

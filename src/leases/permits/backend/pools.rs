@@ -25,13 +25,13 @@ impl Address {
         Self { hash: Hash::from_bits(place.queue), is_permit: matches!(role, Role::Permit(_)) }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn shard(self) -> u16 {
         (self.hash.bits() >> 48) as u16
     }
 
     /// Returns the hash for the shard's index, whose top bit keeps a key's two pools apart.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn index_hash(self) -> u64 {
         self.hash.bits() & u64::MAX >> 1 | u64::from(self.is_permit) << 63
     }
@@ -48,7 +48,7 @@ pub(super) enum PoolKey<K> {
 impl<K> Deref for PoolKey<K> {
     type Target = K;
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn deref(&self) -> &K {
         match self {
             Self::Standard(key) => key,
@@ -109,7 +109,7 @@ impl<K> Pool<K> {
     }
 
     /// Frees the slot of a holder.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn vacate(&mut self, slot: u16) {
         self.has_writer = false;
         if self.unused == u32::from(slot) + 1 {
@@ -123,7 +123,7 @@ impl<K> Pool<K> {
         self.newest_grant != NONE
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn has_waiters(&self) -> bool {
         self.crowd.as_ref().is_some_and(|crowd| !crowd.queue.is_empty())
     }
@@ -171,7 +171,7 @@ impl<K> Pools<K> {
     }
 
     /// Returns the position of the pool for a key whose `Eq` may run under the lock.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn find_standard(&self, at: Address, key: &K) -> Option<usize>
     where
         K: Eq,
@@ -208,7 +208,7 @@ impl<K> Pools<K> {
 
     /// Removes a pool that has lost its last holder, and returns its key. The inline pool stays until it is replaced, so
     /// that a recurring key is not cloned again.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn retire(&mut self, index: usize) -> Option<PoolKey<K>> {
         // A crowd would hand out its slots in another order than a new pool.
         let stays = index == INLINE && self[index].crowd.is_none();
@@ -238,7 +238,7 @@ impl<K> Pools<K> {
 impl<K> Index<usize> for Pools<K> {
     type Output = Pool<K>;
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn index(&self, at: usize) -> &Pool<K> {
         match &self.inline {
             Some(pool) if at == INLINE => pool,
@@ -248,7 +248,7 @@ impl<K> Index<usize> for Pools<K> {
 }
 
 impl<K> IndexMut<usize> for Pools<K> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn index_mut(&mut self, at: usize) -> &mut Pool<K> {
         match &mut self.inline {
             Some(pool) if at == INLINE => pool,

@@ -44,7 +44,7 @@ pub(crate) fn source<K: Key>(
 
 impl<K: Key> PermitTable<K> {
     /// Hashes a key. If the leases have an index, the lower half is the key's `KeyHash`.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn hash(&self, leases: &LeasesState<K>, key: &K) -> Hash {
         let Some(index) = &leases.index else { return self.table.hash(key) };
         let KeyHash(hash) = index.hash(key);
@@ -53,7 +53,7 @@ impl<K: Key> PermitTable<K> {
         Hash::from_bits(u64::from(hash.wrapping_mul(0x9E37_79B9)) << 32 | u64::from(hash))
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn address(&self, own: &Tenure<K>) -> Address {
         let hash = self.hash(&own.holder.leases, &own.key);
         Address { hash, is_permit: matches!(own.role(), Role::Permit(_)) }
@@ -75,7 +75,7 @@ impl<K: Key> PermitTable<K> {
     }
 
     /// Orders the key's later plain leases after a grant. Call it without the lock, as it compares keys.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn announce(&self, own: &Tenure<K>, at: Address, lease: &Grant) {
         if own.holder.leases.index.is_none() {
             self.table.raise_tokens(at.hash, &own.key, lease.token());

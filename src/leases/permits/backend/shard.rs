@@ -56,7 +56,7 @@ enum Stage {
 }
 
 impl PermitEntry {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn is_revoked(&self) -> bool {
         self.stage == Stage::Revoked
     }
@@ -68,7 +68,7 @@ impl PermitEntry {
     }
 
     /// Returns the deadline, or 0 if the lease cannot be renewed.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn renewable_until(&self) -> u64 {
         if self.is_revoked() || self.is_expired { 0 } else { self.deadline }
     }
@@ -183,7 +183,7 @@ impl<K: Clone> Shard<K> {
     }
 
     /// Grants a new request if there is room and nobody waits. Returns the index of the grant.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn try_grant(
         &mut self,
         pool: usize,
@@ -223,7 +223,7 @@ impl<K: Clone> Shard<K> {
     }
 
     /// Returns the grant of a lease, unless it was released or reclaimed.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn find(&mut self, lease: &PermitGrant) -> Option<(&mut PermitEntry, &mut Stats)> {
         // The index may have gone to another key, whose tokens can be the same. The id is the lease's own until its drop.
         let is_it =
@@ -407,7 +407,7 @@ impl<K: Clone> Shard<K> {
     }
 
     /// Makes sure that a grant is checked no later than just after `deadline`.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn check_by(&mut self, index: usize, deadline: u64) {
         let chunk = index / CHUNK;
         if self.check_at.get(chunk).is_none_or(|at| deadline < *at) {
@@ -427,7 +427,7 @@ impl<K: Clone> Shard<K> {
         }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn first_check(&self) -> u64 {
         self.checks.peek().map_or(NEVER, |Reverse((at, _))| *at)
     }

@@ -61,7 +61,7 @@ impl<K: Key> Drop for Pin<'_, K> {
 }
 
 impl<K: Key> Lookup<'_, K> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn or_insert(&mut self, shard: &mut Shard<K>, at: Address, key: &K) -> usize {
         if let Some(pool) = self.pool {
             return pool;
@@ -83,7 +83,7 @@ impl<K: Key> PermitTable<K> {
         self.own.upgrade().expect("the caller has a reference")
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn lock(&self, number: u16) -> impl DerefMut<Target = Shard<K>> {
         self.shards[usize::from(number) % self.shards.len()].lock()
     }
@@ -142,14 +142,14 @@ impl<K: Key> PermitTable<K> {
     }
 
     /// Returns whether a holder may rely on this copy of its deadline.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn trusts(&self, deadline: u64) -> bool {
         // Relaxed: as in `update`.
         deadline > self.distrusted_until.load(Ordering::Relaxed)
     }
 
     /// Makes sure that the sweeper comes for the shard's first check.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn arm(&self, number: u16, shard: &mut Shard<K>) {
         if shard.first_check() < shard.timer.tick() - 1 {
             self.set_timer(number, shard);

@@ -34,7 +34,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Like [`granted_in`](Self::granted_in), for a lease that the index has granted.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(in crate::leases) fn indexed_in(&self, state: State) -> Option<&IndexedLease> {
         // SAFETY: the flag is published with such a lease.
         state.is_indexed().then(|| unsafe { self.lease.indexed() })

@@ -174,7 +174,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Drops the reference of the request's future or of the lease, which has left nothing in the table.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn leave(self) {
         if let Some(shared) = self.drop_if_unique() {
             shared.leave_shared();
@@ -202,7 +202,7 @@ impl<K: Key> Tenure<K> {
 impl<K: Key> Tenure<K> {
     /// Ends an indexed lease in the index, and hands its cell to the first waiter. Returns `false` if it is not in the index,
     /// or gets or loses its queue meanwhile.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn try_end_in_index(
         &self,
         lease: &IndexedLease,

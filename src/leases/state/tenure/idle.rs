@@ -33,7 +33,7 @@ const NO_DEADLINE: u64 = u64::MAX;
 // ---- the work's side --------------------------------------------------------------------------------
 
 impl<K: Key> Tenure<K> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn has_distant_deadlines(&self) -> bool {
         self.holder.leases.idle_mode == IdleMode::DistantDeadline
     }
@@ -148,7 +148,7 @@ impl<K: Key> Tenure<K> {
         }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn set_term_or_fail(&self, state: State, term: u64) -> Result<Token, Lost> {
         match self.granted_in(state) {
             Some(lease) if state.is_held() && self.set_term(state, term) => Ok(lease.token()),
@@ -158,7 +158,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Moves the deadline to `term` from now, in either direction. Returns `false` if the lease is lost or revoked.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn set_term(&self, state: State, term: u64) -> bool {
         let Some(lease) = self.indexed_in(state) else { return self.set_term_by_keeper(term) };
         // A wait has just renewed its lease, so it reads no clock. If any thread has seen it expired since, it stays lost.
@@ -267,7 +267,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Lends the relay that serves all waits under a lease with distant deadlines. Only the work calls this.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn relay(&self) -> impl core::ops::Deref<Target = Arc<Relay>> + Send + Sync {
         self.relay_in(self.state()).unwrap_or_else(|| {
             self.notes().relay.set(self.new_own_relay());
@@ -276,14 +276,14 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Lends that relay, if the lease has had a wait. The result must not outlive this reference to the tenure.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn relay_in(&self, state: State) -> Option<Lent<Relay>> {
         // SAFETY: the notes keep it until the last reference to the tenure is dropped.
         state.has_notes().then(|| unsafe { self.notes().relay.get() })?
     }
 
     /// Returns whether the task must be probed. In the index, this also counts waiters that have left.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn may_be_wanted(&self, state: State) -> bool {
         match self.indexed_in(state) {
             Some(lease) => lease.is_waited(),
@@ -292,7 +292,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Has the task probed if it waits, as the caller has queued a request behind this lease.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn note_waiter(&self) {
         let state = self.state.load_after_queueing();
         if state.is_idle() {
@@ -301,7 +301,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Ends the lease if its task has found the wait lapsed, as the sweeper may be paused before it does that.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn expire_if_lapsed(&self, found: Phase) {
         if found == Phase::Lapsed {
             self.expire();

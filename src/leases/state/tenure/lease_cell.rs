@@ -24,17 +24,17 @@ union Content {
 unsafe impl Sync for LeaseCell {}
 
 impl LeaseCell {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(in crate::leases) fn new() -> Self {
         Self(UnsafeCell::new(MaybeUninit::uninit()))
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(in crate::leases) fn with(lease: Grant) -> Self {
         Self(UnsafeCell::new(MaybeUninit::new(Content { lease: ManuallyDrop::new(lease) })))
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(in crate::leases) fn waiting_at(place: Place) -> Self {
         Self(UnsafeCell::new(MaybeUninit::new(Content { place })))
     }
@@ -44,7 +44,7 @@ impl LeaseCell {
     /// # Safety
     ///
     /// No other thread uses the cell.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(in crate::leases) unsafe fn write<R>(
         &self,
         write: impl FnOnce(&mut MaybeUninit<Grant>) -> R,
@@ -56,7 +56,7 @@ impl LeaseCell {
     /// # Safety
     ///
     /// A lease was written before, and nothing is written after it.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(in crate::leases) unsafe fn get(&self) -> &Grant {
         // SAFETY: by the contract.
         self.0.with(|cell| unsafe { &*(*cell).assume_init_ref().lease })
@@ -67,7 +67,7 @@ impl LeaseCell {
     /// # Safety
     ///
     /// An indexed lease was written before, and nothing is written after it.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(in crate::leases) unsafe fn indexed(&self) -> &IndexedLease {
         // SAFETY: by the contract.
         unsafe {
@@ -81,7 +81,7 @@ impl LeaseCell {
     /// # Safety
     ///
     /// A lease was written before. This is called once, and the lease is not used after the result is dropped.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) unsafe fn take_owned(&self) -> Option<Arc<Deadline>> {
         // SAFETY: by the contract.
         unsafe { self.get().as_remote().map(|remote| ptr::read(&raw const remote.deadline)) }

@@ -89,7 +89,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Returns the present time, as the deadlines in the index count it.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(in crate::leases) fn index_time(&self) -> u64 {
         Epoch::CLOCK.time(self.holder.time().now())
     }
@@ -196,7 +196,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Counts a renewal that has found an indexed lease valid for `left` more ticks.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn count_heartbeat(&self, left: u64) {
         self.holder.leases.index().measures().add_inline(Measure::Heartbeat, left);
         if self.state().reports_end() {

@@ -24,7 +24,7 @@ use crate::table::engine::first_try::FirstTry;
 impl<K: Key> Tenure<K> {
     /// Begins a request, and tries its backend once. `Ok` is a held lease that nothing watches. Otherwise the caller
     /// continues from the result of the attempt.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn start(
         holder: Arc<HolderState<K>>,
         key: K,
@@ -62,7 +62,7 @@ impl<K: Key> Tenure<K> {
         let _ = self.end(Cause::Released);
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn insert(
         mut holder: Arc<HolderState<K>>,
         key: K,
@@ -217,7 +217,7 @@ impl<K: Key> Tenure<K> {
     /// # Safety
     ///
     /// The caller is the request's future, and has just stored a lease.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) unsafe fn hold(&self) -> bool {
         let is_held = self.state.hold();
         if !is_held {

@@ -154,7 +154,7 @@ impl State {
     pub(super) const UNSHARED_LEASE: Self = Self(HELD | GRANTED | UNLISTED);
 
     /// Returns the state of a new request.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn request(role: Role) -> Self {
         Self(ASKING | u64::from(role.bits()) << ROLE_SHIFT)
     }
@@ -166,13 +166,13 @@ impl State {
     }
 
     /// Returns this state for a tenure that the index has counted.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn with_count(self, counted: Counted) -> Self {
         Self(self.0 | u64::from(counted.0) << COUNTED_SHIFT)
     }
 
     /// Returns the state of this request after its grant.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn granted(self) -> Self {
         Self(self.0 & !PHASE | HELD | GRANTED)
     }
@@ -182,7 +182,7 @@ impl State {
 macro_rules! any_flag {
     ($($(#[$doc:meta])* $name:ident = $flags:expr;)*) => {$(
         $(#[$doc])*
-        #[cfg_attr(not(debug_assertions), inline(always))]
+        #[inline(always)]
         pub(crate) fn $name(self) -> bool {
             self.0 & ($flags) != 0
         }
@@ -222,19 +222,19 @@ impl State {
     }
 
     /// Returns whether the request was neither granted nor ended.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_asking(self) -> bool {
         self.0 & PHASE == ASKING
     }
 
     /// Returns whether the lease was granted, and is not known to have ended.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_held(self) -> bool {
         self.0 & PHASE == HELD
     }
 
     /// Returns why the request or its lease has ended, if it has.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn cause(self) -> Option<Cause> {
         cause_of(self.0 & PHASE)
     }
@@ -256,74 +256,74 @@ impl State {
     }
 
     /// Returns the counts that the tenure has raised in the index, if it has.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn counted(self) -> Option<Counted> {
         let bits = ((self.0 & COUNTED) >> COUNTED_SHIFT) as u32;
         (bits != 0).then_some(Counted(bits))
     }
 
     /// Returns whether the tenure counts among the requests and leases of its holder.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_listed(self) -> bool {
         self.0 & (UNLISTED | SETTLED) == 0
     }
 
     /// Returns whether this is a request on which no flag has been set, so that it may repeat its first attempt.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_untouched_request(self) -> bool {
         self.0 & (PHASE | GRANTED | SLOW_END | HAS_NOTES | UNLISTED | IDLE) == ASKING
     }
 
     /// Returns whether the request has joined a queue of the index from the fast path, and the lease cell has a place.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_queued_in_index(self) -> bool {
         self.0 & (QUEUED | INHERITED) == QUEUED | INHERITED
     }
 
     /// Returns whether the lease is held, and reports include it.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn is_held_and_confirmed(self) -> bool {
         self.0 & (PHASE | PROVISIONAL) == HELD
     }
 
     /// Returns whether the lease is held, is not being revoked, and only its worker renews it.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn is_renewed_by_worker(self) -> bool {
         self.0 & (PHASE | IDLE | REVOKED) == HELD
     }
 
     /// Returns whether the lease is held, is not being revoked, and is idle.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn is_idle_and_unrevoked(self) -> bool {
         self.0 & (PHASE | IDLE | REVOKED) == HELD | IDLE
     }
 
     /// Returns whether this is a held indexed lease for which the scans of the index stand in for timers.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn relies_on_scans(self) -> bool {
         self.0 & (PHASE | INDEXED | TIMED) == HELD | INDEXED
     }
 
     /// Returns whether the lease is held, and its end has nobody to wake or notify. See [`Word::try_end`].
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn ends_with_one_cas(self) -> bool {
         self.0 & (PHASE | GRANTED | SLOW_END) == HELD | GRANTED
     }
 
     /// Returns whether this is still a [`INDEXED_LEASE`](Self::INDEXED_LEASE) that nothing watches, though it may have been
     /// renewed.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_unwatched_indexed_lease(self) -> bool {
         self.0 & !(HAS_NOTES | IDLE) == Self::INDEXED_LEASE.0
     }
 
     /// Returns the state after the request's place in a queue was taken from it, if it has one.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn dismissed(self) -> Self {
         if self.is_queued() { Self(self.0 & !QUEUED | DISMISSED) } else { self }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn ended(self, cause: Cause) -> Self {
         Self(self.0 & !PHASE | phase_of(self.refine(cause)))
     }
@@ -364,24 +364,24 @@ pub(super) enum Closed {
 pub(crate) struct Word(AtomicU64);
 
 impl Word {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn new(state: State) -> Self {
         Self(AtomicU64::new(state.0))
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn into_state(self) -> State {
         State(self.0.into_inner())
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn load(&self) -> State {
         // Acquire: pairs with the grant and the end. A thread that finds the cause finds what was done before the end.
         State(self.0.load(Ordering::Acquire))
     }
 
     /// Reads the state through the only reference to the tenure.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn load_unique(&self) -> State {
         // Relaxed: the slot's header has acquired what other references did, and none is left.
         State(self.0.load(Ordering::Relaxed))
@@ -437,7 +437,7 @@ impl Word {
     // ---- the grant ----
 
     /// Publishes the lease in the lease cell, if the state is still `asked`.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn try_hold(&self, asked: State) -> bool {
         let held = asked.granted();
         // Release: a thread that finds it held finds the lease. Relaxed on failure: the caller uses `hold`.
@@ -445,7 +445,7 @@ impl Word {
     }
 
     /// Publishes the lease in the lease cell. Fails if the request was ended: then the caller releases the lease.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn hold(&self) -> bool {
         let hold = |bits| State(bits).is_asking().then_some(State(bits).granted().0);
         // AcqRel, Acquire: a thread that finds it held finds the lease; and as in `load`.
@@ -453,7 +453,7 @@ impl Word {
     }
 
     /// Like [`hold`](Self::hold), for the indexed lease of an heir.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn inherit(&self) -> bool {
         let inherit =
             |bits| State(bits).is_asking().then_some(State(bits).granted().0 | INDEXED | INHERITED);
@@ -536,7 +536,7 @@ impl Word {
     }
 
     /// Reads the state after the caller has queued behind the lease.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn load_after_queueing(&self) -> State {
         // SeqCst: a task that begins to wait finds the request, or this finds its flag.
         State(self.0.load(Ordering::SeqCst))
@@ -577,7 +577,7 @@ impl Word {
     // ---- the end ----
 
     /// Ends the lease, if the state is still `held`, which [ends with one CAS](State::ends_with_one_cas).
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(super) fn try_end(&self, held: State, cause: Cause) -> bool {
         let ended = held.ended(cause);
         // Release: pairs with `load`. Relaxed on failure: the caller uses `end`.

@@ -40,7 +40,7 @@ impl<K: Key, T> State<K, T> {
         Some(finished)
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn has_rerun(&self, id: ClaimId) -> bool {
         !self.reruns.is_empty()
             && self.reruns.contains_key(&id.entry)

@@ -13,7 +13,7 @@ use crate::patterns::claims::entry::{ClaimId, Outcome, Stage};
 
 impl<K: Key, T> State<K, T> {
     /// Returns the first claim whose lease may have ended by now, and since when.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn find_due(&self) -> Option<(u64, ClaimId)> {
         self.dues.first().filter(|(due, _)| *due <= self.now)
     }

@@ -186,7 +186,7 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
 }
 
 impl<'g, K: Key, S: BuildHasher, C: Clock> Claim<'g, K, S, C> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn token(&self) -> Token {
         self.seen.token()
     }
@@ -240,7 +240,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Drop for Claim<'_, K, S, C> {
 }
 
 impl<K: Key, S: BuildHasher, C: Clock> Started<'_, K, S, C> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn lease(&self) -> Known {
         self.seen.lease()
     }
@@ -252,7 +252,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Started<'_, K, S, C> {
     }
 
     /// Corrects the deadline if the inserter was preempted. This reads the clock, which may panic.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn finish(self) {
         self.table.recount(self.seen, self.ticks, u64::MAX, self.pinned);
     }

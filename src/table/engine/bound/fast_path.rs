@@ -26,12 +26,12 @@ pub(crate) struct Found<'t, K> {
 }
 
 impl<K> Found<'_, K> {
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn seen(&self) -> &Seen<'_, K> {
         &self.seen
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn place(&self) -> Place<'_, K> {
         Place { page: self.seen.found.page, slot: self.seen.found.slot, stripe: self.stripe }
     }
@@ -81,7 +81,7 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
     }
 
     /// Extends a session that was just found, so that it lasts for `ticks`. Returns whether it did.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn extend_fast(&self, found: &Found<'_, K>, ticks: u64) -> bool {
         let seen = &found.seen;
         self.extend(&found.place(), seen.found.word, seen.now, seen.time, ticks)

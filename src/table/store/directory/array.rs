@@ -82,7 +82,7 @@ impl<K> Array<K> {
     /// # Safety
     ///
     /// `raw` comes from `into_raw`, and the array is not freed while the result is used.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) unsafe fn from_raw(raw: *mut PageEntry<K>) -> Self {
         let first = raw.map_addr(|addr| addr & !DEPTH_MASK);
         // SAFETY: by the contract it was made of a pointer that is not null. The depth is only in bits that were zero.
@@ -90,7 +90,7 @@ impl<K> Array<K> {
         Self { first, depth: (raw.addr() & DEPTH_MASK) as u32 }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn depth(self) -> u32 {
         self.depth
     }
@@ -101,7 +101,7 @@ impl<K> Array<K> {
     /// # Safety
     ///
     /// The array is not freed while the result is used.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) unsafe fn entry<'a>(self, below_shard: u64) -> &'a PageEntry<K> {
         // SAFETY: the index has `depth` bits, so it is below the number of entries. By the contract they are not freed.
         unsafe { self.first.add(self.index(below_shard)).as_ref() }
@@ -117,7 +117,7 @@ impl<K> Array<K> {
         unsafe { NonNull::slice_from_raw_parts(self.first, 1 << self.depth).as_ref() }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn index(self, below_shard: u64) -> usize {
         // Two shifts, as one by 64 bits is not allowed, and an array of depth 0 has one entry.
         (below_shard >> 1 >> (63 - self.depth)) as usize

@@ -92,7 +92,7 @@ impl<K> Shortcut<K> {
 
     /// Returns a page of the table, which is most likely that of the hash. If it may not be in the cache, also
     /// prefetches what a search for the hash looks at.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn page(&self, hash: Hash) -> Option<NonNull<Page<K>>> {
         let index = (hash.bits() >> (64 - self.depth)) as usize;
         let page = if self.depth < DEPTH_MANY { self.entry(index) } else { self.computed(index) }?;
@@ -104,14 +104,14 @@ impl<K> Shortcut<K> {
 
     /// Prefetches what a search for the hash looks at, if there are so many pages that the directory is not in the cache
     /// either. The two cache misses then overlap.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn prefetch(&self, hash: Hash) {
         if self.depth >= DEPTH_MANY {
             self.page(hash);
         }
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn entry(&self, index: usize) -> Option<NonNull<Page<K>>> {
         // SAFETY: if there are few pages, they have `1 << depth` entries, and the index has `depth` bits.
         let entry = unsafe { self.entries.get_unchecked(index) };
@@ -119,7 +119,7 @@ impl<K> Shortcut<K> {
         NonNull::new(entry.load(Ordering::Acquire).cast())
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn computed(&self, index: usize) -> Option<NonNull<Page<K>>> {
         // SAFETY: if there are many pages, they have `1 << depth` bits, and the index has `depth` bits.
         let replaced = unsafe { self.replaced.get_unchecked(index / 64) };

@@ -67,7 +67,7 @@ impl SessionWord {
     /// Starts or renews a session, so that `last` is its last valid tick (`Reserved`, `Bound` or `Far → Bound`).
     ///
     /// From `Reserved`, the CAS passes the inserter's cell and room to the lease.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn bound(self, last: u64) -> Word {
         self.enter(SessionState::Bound, last)
     }
@@ -113,12 +113,12 @@ impl SessionWord {
     /// Ends a lease without waiters at the page's `time` (any other state `→ Vacant`).
     ///
     /// If the lease has a cell, the winner of the CAS must end that, and free its room.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn ended(self, time: u64, cause: Cause) -> Word {
         self.0.vacated(time.min(self.0.tick()), cause)
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn enter(self, state: SessionState, tick: u64) -> Word {
         debug_assert!(self.0.is_leased());
         Word(self.0.renewed(tick).bits() & !STATE_MASK | state as u64)
@@ -129,38 +129,38 @@ impl SessionWord {
 
 impl Word {
     /// Reads the word as one of the table of a `Sessions`.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn session(self) -> SessionWord {
         SessionWord(self)
     }
 
     /// Returns whether the lease is bound to a value, with a near or a far deadline.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_bound(self) -> bool {
         self.0 & STATE_MASK >= SessionState::Bound as u64
     }
 
     /// Returns whether the lease is [bound](Self::is_bound), and the word is not frozen.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_bound_in_place(self) -> bool {
         // The two bound states differ only in the lowest bit.
         self.0 & (STATE_MASK | FROZEN) & !1 == SessionState::Bound as u64
     }
 
     /// Returns whether a word of a table of bound leases has a lease that owns a value: it is bound, or being created.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn has_value(self) -> bool {
         self.0 & STATE_MASK >= SessionState::Creating as u64
     }
 
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn is_far(self) -> bool {
         self.0 & STATE_MASK == SessionState::Far as u64
     }
 
     /// Returns the ticks until a lease stops excluding others, or `u64::MAX` for never. `time` is the page's time at the
     /// clock's tick `now`.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     pub(crate) fn ticks_left(self, time: u64, now: u64) -> u64 {
         if !self.is_far() {
             return past(self.tick()).saturating_sub(time);
