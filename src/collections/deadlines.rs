@@ -1,10 +1,10 @@
 //! Values in the order of their deadlines.
 
-use std::collections::BTreeMap;
+use super::tree::Tree;
 
 /// An ordered map from deadlines to values. Values with the same deadline are in FIFO order.
 pub(crate) struct Deadlines<At, T> {
-    values: BTreeMap<DeadlineKey<At>, T>,
+    values: Tree<DeadlineKey<At>, T>,
     inserted: u64,
 }
 
@@ -17,7 +17,7 @@ pub(crate) struct DeadlineKey<At> {
 
 impl<At, T> Default for Deadlines<At, T> {
     fn default() -> Self {
-        Self { values: BTreeMap::new(), inserted: 0 }
+        Self { values: Tree::default(), inserted: 0 }
     }
 }
 
@@ -30,20 +30,21 @@ impl<At: Copy + Ord, T> Deadlines<At, T> {
     }
 
     pub(crate) fn remove(&mut self, key: DeadlineKey<At>) -> Option<T> {
-        self.values.remove(&key)
+        self.values.remove(key)
     }
 
     pub(crate) fn clear(&mut self) {
-        self.values.clear();
+        self.values = Tree::default();
     }
 
     /// Returns the earliest deadline.
     pub(crate) fn first(&self) -> Option<At> {
-        self.values.first_key_value().map(|(key, _)| key.at)
+        self.values.first().map(|key| key.at)
     }
 
     /// Removes the first value if its deadline is `now` or earlier.
     pub(crate) fn pop_due(&mut self, now: At) -> Option<T> {
-        self.values.first_entry().filter(|first| first.key().at <= now).map(|first| first.remove())
+        let first = self.values.first()?;
+        if first.at <= now { self.values.remove(first) } else { None }
     }
 }

@@ -7,3 +7,4 @@ pub(crate) mod shrink;
 pub(crate) mod slots;
 pub(crate) mod sort;
 pub(crate) mod sorted_list;
+pub(crate) mod tree;

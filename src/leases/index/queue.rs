@@ -17,7 +17,6 @@
 
 use core::mem::{self, ManuallyDrop};
 use core::task::Waker;
-use std::collections::BTreeSet;
 
 use crossbeam_utils::CachePadded;
 
@@ -26,6 +25,7 @@ use super::dues::NEVER;
 use super::lease::{Beginning, Ending, IndexedLease};
 use super::levels::Index;
 use super::shelf::Shelf;
+use crate::collections::tree::Tree;
 use crate::counters::measures::Measure;
 use crate::counters::stripes::Counter;
 use crate::id::Token;
@@ -97,7 +97,7 @@ struct Waiters {
     /// The number of entries that are not free.
     used: u32,
     /// The timeouts and tickets of the waiters that the timer has found waiting.
-    timeouts: BTreeSet<(u64, u32)>,
+    timeouts: Tree<(u64, u32), ()>,
 }
 
 /// The waiters for one cell, as a doubly linked list.
@@ -278,7 +278,7 @@ impl Waiters {
                 break;
             }
             if timeout != NEVER {
-                self.timeouts.insert((timeout, ticket));
+                self.timeouts.insert((timeout, ticket), ());
             }
             ticket = previous;
         }
@@ -287,7 +287,7 @@ impl Waiters {
     #[cold]
     fn cancel_timeout(&mut self, ticket: u32) {
         let timeout = self.at(ticket).request.timeout;
-        self.timeouts.remove(&(timeout, ticket));
+        self.timeouts.remove((timeout, ticket));
     }
 }
 
@@ -392,7 +392,7 @@ impl Queues {
                 entries: Vec::new(),
                 free: NO_WAITER,
                 used: 0,
-                timeouts: BTreeSet::new(),
+                timeouts: Tree::default(),
             };
             let alarm = StripeTimer {
                 timer: Timer::default(),
@@ -438,14 +438,14 @@ impl Queues {
         }
 
         // Take the wakers of the waiters that have timed out. Each leaves its queue when it is polled.
-        while let Some(&(_, ticket)) = waiters.timeouts.first().filter(|(tick, _)| *tick <= now) {
-            waiters.timeouts.pop_first();
+        while let Some((tick, ticket)) = waiters.timeouts.first().filter(|(tick, _)| *tick <= now) {
+            waiters.timeouts.remove((tick, ticket));
             wakers.extend(waiters.at(ticket).waker.take().map(WakeOnDrop::new));
         }
 
         // Set the timer for the earliest check or timeout that is left.
         alarm.timer.clear();
-        alarm.fire_by(waiters.timeouts.first().map_or(next, |(tick, _)| next.min(*tick)));
+        alarm.fire_by(waiters.timeouts.first().map_or(next, |(tick, _)| next.min(tick)));
         drop(stripe);
         cells
     }

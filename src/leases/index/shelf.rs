@@ -1,19 +1,20 @@
 //! The queues of a stripe that were not used lately, if it has many. So neither a request nor the timer visits them all.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 
 use foldhash::fast::FixedState;
 use slab::Slab;
 
 use super::cell::Cell;
 use super::dues::NEVER;
+use crate::collections::tree::Tree;
 use crate::table::waiting::waiters::to_u32;
 
 /// Queues by their cells, and by the ticks at which their occupants must be checked.
 pub(super) struct Shelf<Q> {
     entries: Slab<Shelved<Q>>,
     by_cell: HashMap<usize, u32, FixedState>,
-    by_tick: BTreeSet<(u64, u32)>,
+    by_tick: Tree<(u64, u32), ()>,
 }
 
 struct Shelved<Q> {
@@ -24,7 +25,7 @@ struct Shelved<Q> {
 
 impl<Q> Shelf<Q> {
     pub(super) fn new() -> Self {
-        Self { entries: Slab::new(), by_cell: HashMap::default(), by_tick: BTreeSet::new() }
+        Self { entries: Slab::new(), by_cell: HashMap::default(), by_tick: Tree::default() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -34,7 +35,7 @@ impl<Q> Shelf<Q> {
     pub(super) fn insert(&mut self, cell: Cell, tick: u64, queue: Q) {
         let id = to_u32(self.entries.insert(Shelved { queue, cell, tick }));
         self.by_cell.insert(cell.address(), id);
-        self.by_tick.insert((tick, id));
+        self.by_tick.insert((tick, id), ());
     }
 
     pub(super) fn get(&self, cell: Cell) -> Option<&Q> {
@@ -45,18 +46,18 @@ impl<Q> Shelf<Q> {
     pub(super) fn remove(&mut self, cell: Cell) -> Option<Q> {
         let id = self.by_cell.remove(&cell.address())?;
         let Shelved { queue, tick, .. } = self.entries.remove(id as usize);
-        self.by_tick.remove(&(tick, id));
+        self.by_tick.remove((tick, id));
         Some(queue)
     }
 
     /// Returns the earliest tick, or [`NEVER`].
     pub(super) fn next_tick(&self) -> u64 {
-        self.by_tick.first().map_or(NEVER, |(tick, _)| *tick)
+        self.by_tick.first().map_or(NEVER, |(tick, _)| tick)
     }
 
     /// Removes the queue with the earliest tick, if that has come.
     pub(super) fn pop_due(&mut self, now: u64) -> Option<Q> {
-        let &(_, id) = self.by_tick.first().filter(|(tick, _)| *tick <= now)?;
+        let (_, id) = self.by_tick.first().filter(|(tick, _)| *tick <= now)?;
         self.remove(self.entries[id as usize].cell)
     }
 
