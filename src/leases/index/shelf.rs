@@ -1,19 +1,17 @@
 //! The queues of a stripe that were not used lately, if it has many. So neither a request nor the timer visits them all.
 
-use std::collections::HashMap;
-
-use foldhash::fast::FixedState;
 use slab::Slab;
 
 use super::cell::Cell;
 use super::dues::NEVER;
+use crate::collections::positions::Positions;
 use crate::collections::tree::Tree;
 use crate::table::waiting::waiters::to_u32;
 
 /// Queues by their cells, and by the ticks at which their occupants must be checked.
 pub(super) struct Shelf<Q> {
     entries: Slab<Shelved<Q>>,
-    by_cell: HashMap<usize, u32, FixedState>,
+    by_cell: Positions,
     by_tick: Tree<(u64, u32), ()>,
 }
 
@@ -25,7 +23,7 @@ struct Shelved<Q> {
 
 impl<Q> Shelf<Q> {
     pub(super) fn new() -> Self {
-        Self { entries: Slab::new(), by_cell: HashMap::default(), by_tick: Tree::default() }
+        Self { entries: Slab::new(), by_cell: Positions::default(), by_tick: Tree::default() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -33,20 +31,20 @@ impl<Q> Shelf<Q> {
     }
 
     pub(super) fn insert(&mut self, cell: Cell, tick: u64, queue: Q) {
-        let id = to_u32(self.entries.insert(Shelved { queue, cell, tick }));
-        self.by_cell.insert(cell.address(), id);
-        self.by_tick.insert((tick, id), ());
+        let id = self.entries.insert(Shelved { queue, cell, tick });
+        self.by_cell.insert(cell.address() as u64, id);
+        self.by_tick.insert((tick, to_u32(id)), ());
     }
 
     pub(super) fn get(&self, cell: Cell) -> Option<&Q> {
-        let id = *self.by_cell.get(&cell.address())?;
-        Some(&self.entries[id as usize].queue)
+        let id = *self.by_cell.get(&(cell.address() as u64))?;
+        Some(&self.entries[id].queue)
     }
 
     pub(super) fn remove(&mut self, cell: Cell) -> Option<Q> {
-        let id = self.by_cell.remove(&cell.address())?;
-        let Shelved { queue, tick, .. } = self.entries.remove(id as usize);
-        self.by_tick.remove((tick, id));
+        let id = self.by_cell.remove(&(cell.address() as u64))?;
+        let Shelved { queue, tick, .. } = self.entries.remove(id);
+        self.by_tick.remove((tick, to_u32(id)));
         Some(queue)
     }
 

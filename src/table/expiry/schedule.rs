@@ -8,12 +8,9 @@
 //! If leases are renewed, they do not expire when these slots are visited, and collecting them was in vain. So after
 //! such a visit the scans of that page return no slots, until one finds an expired lease again.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
-
-use foldhash::fast::FixedState;
 use slab::Slab;
 
+use crate::collections::positions::Positions;
 use crate::collections::sort::sort_by_rank;
 use crate::mem::prefetch::prefetch;
 use crate::table::store::due::NEVER;
@@ -178,7 +175,7 @@ pub(crate) struct Schedule {
     started_at: u64,
     schedules: Slab<PageSchedule>,
     /// The indices by [`HashRange::bits`].
-    by_range: HashMap<u64, u32, FixedState>,
+    by_range: Positions,
 }
 
 impl Schedule {
@@ -189,7 +186,7 @@ impl Schedule {
             few: FewVisits { now: 0, visits: Vec::new() },
             started_at: now,
             schedules: Slab::new(),
-            by_range: HashMap::default(),
+            by_range: Positions::default(),
         }
     }
 
@@ -210,10 +207,9 @@ impl Schedule {
 
     /// Returns the schedule of a range, and makes one if there is none.
     fn index_of(&mut self, range: HashRange) -> u32 {
-        let entry = match self.by_range.entry(range.bits()) {
-            Entry::Occupied(entry) => return *entry.get(),
-            Entry::Vacant(entry) => entry,
-        };
+        if let Some(&index) = self.by_range.get(&range.bits()) {
+            return index as u32;
+        }
         let schedule = PageSchedule {
             range,
             scan_at: u64::MAX,
@@ -227,7 +223,8 @@ impl Schedule {
         }
         // There are no more than pages, whose number the shards and their depth bound.
         let index = u32::try_from(self.schedules.insert(schedule)).expect("fewer pages than 2^32");
-        *entry.insert(index)
+        self.by_range.insert(range.bits(), index as usize);
+        index
     }
 
     /// Enters a schedule into the wheel, under the tick of its next visit. Removes it if there is none.

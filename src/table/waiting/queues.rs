@@ -9,11 +9,10 @@
 use core::any::Any;
 use core::num::NonZeroU64;
 use core::task::Waker;
-use std::collections::HashMap;
 
-use foldhash::fast::FixedState;
 use slab::Slab;
 
+use crate::collections::positions::Positions;
 use crate::id::HolderId;
 use crate::sync::std_arc::Arc;
 use crate::table::store::handle::Handle;
@@ -95,7 +94,7 @@ pub(crate) struct Queues {
     serials: u64,
     /// The index of the queue at which the next purge begins.
     purge_from: usize,
-    by_identity: HashMap<u64, usize, FixedState>,
+    by_identity: Positions,
 }
 
 impl Default for Queues {
@@ -103,7 +102,7 @@ impl Default for Queues {
         Self {
             waiters: Waiters::default(),
             queues: Slab::new(),
-            by_identity: HashMap::default(),
+            by_identity: Positions::default(),
             purge_from: 0,
             orphans: Vec::new(),
             serials: 0,
@@ -273,7 +272,7 @@ impl Queues {
         // All queues are empty. An orphan among them must keep its index until it is dissolved.
         if self.orphans.is_empty() {
             self.queues = Slab::new();
-            self.by_identity = HashMap::default();
+            self.by_identity = Positions::default();
         }
     }
 
@@ -293,9 +292,14 @@ impl Queues {
 
     /// Returns the orphans whose keys have this hash. The caller compares the keys when the lock is free.
     pub(crate) fn orphans_of(&self, hash: Hash) -> Vec<(Serial, AnyKey)> {
-        let all = self.orphans.iter().map(|orphan| (&self.queues[orphan.queue], &orphan.key));
-        let equal = all.filter(|(queue, _)| queue.hash == hash);
-        equal.map(|(queue, key)| (queue.serial, key.clone())).collect()
+        let mut found = Vec::new();
+        for orphan in &self.orphans {
+            let queue = &self.queues[orphan.queue];
+            if queue.hash == hash {
+                found.push((queue.serial, orphan.key.clone()));
+            }
+        }
+        found
     }
 
     /// Returns the first waiter of an orphan whose key has this hash.
@@ -369,32 +373,37 @@ impl Queues {
         }
         self.queues.clear();
         self.by_identity.clear();
-        (signals, self.orphans.drain(..).map(|orphan| orphan.key).collect())
+        let mut keys = Vec::new();
+        while let Some(orphan) = self.orphans.pop() {
+            keys.push(orphan.key);
+        }
+        (signals, keys)
     }
 
     // ---- views ---------------------------------------------------------------------------------
 
     /// Returns the waiters for the resource in a slot, the next one first.
     pub(crate) fn requests(&self, identity: u64) -> Vec<(Ticket, Request)> {
-        let queue = self.find(identity).map(|queue| &self.queues[queue]);
-        queue.map_or_else(Vec::new, |queue| self.requests_in(queue))
-    }
-
-    fn requests_in(&self, queue: &Queue) -> Vec<(Ticket, Request)> {
-        let mut next = queue.first;
-        let walk = (0..queue.len).map(|_| {
-            let (ticket, waiter) = (Ticket(next), &self.waiters[next]);
+        let Some(queue) = self.find(identity) else { return Vec::new() };
+        let Queue { first: mut next, len, .. } = self.queues[queue];
+        let mut requests = Vec::with_capacity(len as usize);
+        for _ in 0..len {
+            let waiter = &self.waiters[next];
+            requests.push((Ticket(next), waiter.request));
             next = waiter.next;
-            (ticket, waiter.request)
-        });
-        walk.collect()
+        }
+        requests
     }
 
     /// Returns the hash and the identity of each slot that has waiters.
     pub(crate) fn queued_slots(&self) -> Vec<(Hash, u64)> {
-        let queues = self.queues.iter().map(|(_, queue)| queue);
-        let placed = queues.filter(|queue| queue.identity != 0 && queue.len > 0);
-        placed.map(|queue| (queue.hash, queue.identity)).collect()
+        let mut slots = Vec::new();
+        for (_, queue) in &self.queues {
+            if queue.identity != 0 && queue.len > 0 {
+                slots.push((queue.hash, queue.identity));
+            }
+        }
+        slots
     }
 
     /// Returns the memory that the queues take beside this struct, in bytes.
