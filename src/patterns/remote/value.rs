@@ -59,13 +59,16 @@ impl Value for Vec<u8> {
     }
 }
 
+// The methods are `#[inline]`, so that a program compiles only the parsers that it uses.
 macro_rules! as_text {
     ($($type:ty),*) => {$(
         impl Value for $type {
+            #[inline]
             fn encode(&self) -> Vec<u8> {
                 self.to_string().into_bytes()
             }
 
+            #[inline]
             fn decode(bytes: &[u8]) -> Option<Self> {
                 str::from_utf8(bytes).ok()?.parse().ok()
             }
