@@ -34,7 +34,9 @@ impl CloseSignal {
 
     pub(crate) fn raise(&self) {
         let listeners = self.0.lock().take();
-        listeners.iter().flatten().for_each(notify);
+        for listener in &listeners.unwrap_or_default() {
+            notify(listener);
+        }
     }
 }
 

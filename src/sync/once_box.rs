@@ -50,7 +50,10 @@ impl<T> OnceBox<T> {
 
     #[inline]
     pub(crate) fn get_or_init(&self, make: impl FnOnce() -> T) -> &T {
-        self.get().unwrap_or_else(|| self.init(make))
+        match self.get() {
+            Some(value) => value,
+            None => self.init(make),
+        }
     }
 
     #[cold]

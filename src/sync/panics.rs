@@ -17,11 +17,16 @@ pub(crate) fn catch<R>(code: impl FnOnce() -> R) -> Option<R> {
 #[inline(always)]
 pub(crate) fn in_drop(body: impl FnOnce()) {
     if let Err(payload) = catch_unwind(AssertUnwindSafe(body)) {
-        if !std::thread::panicking() {
-            resume_unwind(payload);
-        }
-        discard(payload);
+        resume_unless_unwinding(payload);
     }
+}
+
+#[cold]
+fn resume_unless_unwinding(payload: Box<dyn Any + Send>) {
+    if !std::thread::panicking() {
+        resume_unwind(payload);
+    }
+    discard(payload);
 }
 
 /// Drops the payload of a panic. If that panics again, the second payload is leaked.

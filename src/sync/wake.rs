@@ -30,7 +30,11 @@ pub(crate) fn weak_waker<T: ?Sized + Send + Sync + 'static>(
     target: Weak<T>,
     act: impl Fn(&Arc<T>) + Send + Sync + 'static,
 ) -> Waker {
-    waker_fn(move || target.upgrade().iter().for_each(&act))
+    waker_fn(move || {
+        if let Some(target) = target.upgrade() {
+            act(&target);
+        }
+    })
 }
 
 /// Returns a waker that calls `act` once: when it is woken by value, or else when it is dropped. It must not be cloned.
@@ -53,7 +57,9 @@ pub(crate) fn waker_on_drop(act: impl FnOnce() + Send + Sync + 'static) -> Waker
 
 /// Runs wakers, and returns when all of them have run.
 pub(crate) fn wake_all(wakers: impl IntoIterator<Item = Waker>) {
-    wakers.into_iter().for_each(run);
+    for waker in wakers {
+        run(waker);
+    }
 }
 
 /// Wakes a waiter when it is dropped. So the waiter is woken even if the code in between panics.
@@ -107,7 +113,7 @@ fn wake_task(waker: Waker) {
     WAKING.with(|waking| waking.set(Waking::Task));
     run(waker);
     while WAKING.with(|waking| waking.replace(Waking::Task)) == Waking::More {
-        NEXT.with(Cell::take).into_iter().for_each(run);
+        wake_all(NEXT.with(Cell::take));
     }
     WAKING.with(|waking| waking.set(Waking::Nothing));
 }

@@ -151,7 +151,7 @@ impl Timers {
 }
 
 impl Drop for Timers {
-    /// Drops the B-tree here, so that programs do not compile its destructor again. An empty one owns no memory.
+    /// Drops the tree here, so that programs do not compile its destructor again. An empty one owns no memory.
     #[inline(never)]
     fn drop(&mut self) {
         drop(mem::take(&mut **self.wakers.get_mut()));

@@ -359,7 +359,9 @@ impl<K: Key> Readers<K> {
         while outboxes.list.len() > copies.len() {
             let readers = outboxes.list.len();
             drop(outboxes);
-            (copies.len()..readers).for_each(|_| copies.push(copies[0].clone()));
+            while copies.len() < readers {
+                copies.push(copies[0].clone());
+            }
             outboxes = lock.lock();
         }
         if outboxes.list.is_empty() {

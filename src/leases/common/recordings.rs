@@ -28,7 +28,12 @@ impl<K> Recordings<K> {
     /// Returns the logs that the program still has. If there are none, leases need not be marked any more.
     pub(in crate::leases) fn logs(&self, flags: &Flags) -> Vec<Arc<dyn Record<K>>> {
         let mut logs = self.0.lock();
-        let live: Vec<_> = logs.iter().filter_map(Weak::upgrade).collect();
+        let mut live = Vec::new();
+        for log in &*logs {
+            if let Some(log) = log.upgrade() {
+                live.push(log);
+            }
+        }
         if live.len() < logs.len() {
             logs.retain(|log| log.strong_count() > 0);
             flags.set_recorded(!logs.is_empty());

@@ -12,6 +12,7 @@ use core::iter;
 use core::ptr::{self, NonNull};
 
 use crate::id::HolderId;
+use crate::mem::boxed::boxed_slice;
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use crate::sync::hazard::domain::{Domain, Protection};
 use crate::sync::once_box::OnceBox;
@@ -141,8 +142,8 @@ impl Block {
         Self {
             first_id: HolderId::mint_many(runs * run_len(first_slot)),
             first_slot,
-            rosters: (0..runs).map(|_| AtomicPtr::new(ptr::null_mut())).collect(),
-            lent: (0..runs.div_ceil(RUNS_PER_WORD)).map(|_| AtomicU64::new(0)).collect(),
+            rosters: boxed_slice(runs, &|_| AtomicPtr::new(ptr::null_mut())),
+            lent: boxed_slice(runs.div_ceil(RUNS_PER_WORD), &|_| AtomicU64::new(0)),
             load: Hint::new(0),
             cursor: Hint::new(0),
             next: OnceBox::default(),

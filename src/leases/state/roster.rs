@@ -40,6 +40,7 @@ use core::ops::Deref;
 use core::ptr::{self, NonNull};
 
 use crate::id::HolderId;
+use crate::mem::boxed::boxed_slice;
 use crate::mem::zeroed::zeroed;
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering, fence};
 use crate::sync::once_box::OnceBox;
@@ -163,7 +164,8 @@ struct Segment<T: Pooled> {
 
 /// Returns [`Segment::used`] for a new segment.
 fn run_counts(slots: usize) -> Box<[AtomicU64]> {
-    (0..if slots > 2 * RUN { slots / RUN } else { 0 }).map(|_| AtomicU64::new(0)).collect()
+    let runs = if slots > 2 * RUN { slots / RUN } else { 0 };
+    boxed_slice(runs, &|_| AtomicU64::new(0))
 }
 
 impl<T: Pooled> Segment<T> {

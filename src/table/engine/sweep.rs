@@ -153,10 +153,12 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             self.events.publish_staged(&self.pin());
         }
         let timer = Some(self.time.timers.next()).filter(|tick| *tick < u64::MAX);
-        // A page that is not scheduled yet may be due at any tick.
-        let unscheduled = (!state.unscheduled.is_empty()).then_some(0);
-        let next =
-            state.schedules(now).next_due().into_iter().chain(timer).chain(unscheduled).min();
+        let next = match (state.schedules(now).next_due(), timer) {
+            // A page that is not scheduled yet may be due at any tick.
+            _ if !state.unscheduled.is_empty() => Some(0),
+            (Some(visit), Some(timer)) => Some(visit.min(timer)),
+            (visit, timer) => visit.or(timer),
+        };
         swept.more = next.is_some_and(|next| next <= now) || self.events.queued() > 0;
         swept.next_tick = next;
         if let Some(horizon) = &self.due_pages.horizon {

@@ -11,6 +11,7 @@
 //!
 //! All state here is a hint. Evicting an idle key is always safe, so a lost update only affects speed and memory.
 
+use crate::mem::boxed::boxed_slice;
 use crate::sync::std_atomic::{AtomicBool, AtomicU16, Ordering};
 use crate::sync::std_once::OnceLock;
 use crate::table::store::hash::Hash;
@@ -92,7 +93,7 @@ impl Admission {
         // Relaxed: this only elects a thread; the `OnceLock` publishes the history.
         if !self.is_history_claimed.swap(true, Ordering::Relaxed) {
             let count = if self.admits_repeats { FINGERPRINTS } else { 0 };
-            let fingerprints = (0..count).map(|_| AtomicU16::new(0)).collect();
+            let fingerprints = boxed_slice(count, &|_| AtomicU16::new(0));
             self.history.get_or_init(|| Box::new(History { fingerprints, score: 0.into() }));
         }
         false

@@ -22,18 +22,29 @@ locals! {
 /// If the thread is in [`NESTED_MAX`] calls of this function already.
 #[inline]
 pub(crate) fn cloning<T>(clone: impl FnOnce() -> T) -> T {
-    struct Leave;
-    impl Drop for Leave {
-        #[inline]
-        fn drop(&mut self) {
-            DEPTH.with(|depth| depth.set(depth.get() - 1));
-        }
-    }
-    let depth = DEPTH.with(|depth| depth.replace(depth.get() + 1));
-    let _leave = Leave;
-    assert!(
-        depth < NESTED_MAX,
-        "a key's `Clone` changes a table each time it is called, and is called by that change again"
-    );
+    let _nested = Nested::enter();
     clone()
+}
+
+/// Counts in [`DEPTH`] until it is dropped.
+struct Nested;
+
+impl Nested {
+    #[inline]
+    fn enter() -> Self {
+        let depth = DEPTH.with(|depth| depth.replace(depth.get() + 1));
+        let nested = Self;
+        assert!(
+            depth < NESTED_MAX,
+            "a key's `Clone` changes a table each time it is called, and is called by that change again"
+        );
+        nested
+    }
+}
+
+impl Drop for Nested {
+    #[inline]
+    fn drop(&mut self) {
+        DEPTH.with(|depth| depth.set(depth.get() - 1));
+    }
 }

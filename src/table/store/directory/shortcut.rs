@@ -84,7 +84,10 @@ impl<K> Shortcut<K> {
     /// Makes a shortcut to the pages of a new table, in the order of their hashes. If there are many and they do not
     /// lie one behind the other, they count as replaced.
     pub(crate) fn new(pages: &[NonNull<Page<K>>], shard_bits: u32) -> Self {
-        let erased: Vec<_> = pages.iter().map(|page| page.cast()).collect();
+        let mut erased = Vec::with_capacity(pages.len());
+        for page in pages {
+            erased.push(page.cast());
+        }
         let Shortcut { depth, first, stride, replaced, entries, .. } =
             Shortcut::erased(&erased, shard_bits);
         Self { depth, shard_bits, first: first.cast(), stride, replaced, entries }
