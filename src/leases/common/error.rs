@@ -319,3 +319,9 @@ pub(crate) fn acquire_error(refusal: TryAcquireError) -> AcquireError {
         other => AcquireError::Failed(other.to_string().into()),
     }
 }
+
+/// Converts the system's refusal to start the sweeper's thread.
+pub(crate) fn sweeper_error(error: io::Error) -> AcquireError {
+    let reason = format!("the thread that looks after leases did not start: {error}");
+    AcquireError::Failed(reason.into())
+}

@@ -8,7 +8,7 @@ use crate::clock::TickRate;
 use crate::id::HolderId;
 use crate::idle::{IdleMode, Storage, Watchdog};
 use crate::key::Key;
-use crate::leases::common::error::AcquireError;
+use crate::leases::common::error::{AcquireError, sweeper_error};
 use crate::leases::common::flags::Flags;
 use crate::leases::common::outboxes::Readers;
 use crate::leases::common::recordings::Recordings;
@@ -236,10 +236,7 @@ impl<K: Key> LeasesState<K> {
     #[cold]
     fn start_sweeper_now(&self) -> Result<(), AcquireError> {
         self.notice_fork();
-        self.time.clone().start_sweeper().map_err(|error| {
-            let reason = format!("the thread that looks after leases did not start: {error}");
-            AcquireError::Failed(reason.into())
-        })
+        self.time.clone().start_sweeper().map_err(sweeper_error)
     }
 
     /// Begins a takeover, unless the leases are closed. The table stays open until the result is dropped.

@@ -12,19 +12,20 @@ use crate::leases::state::holder::Tenure;
 use crate::monitor::recording::log::{EXPIRED, RELEASED, Record, Seat, What};
 
 /// Reports something to each recording, with a number that no other request has at the same time.
-fn emit<K: Key>(tenure: &Tenure<K>, report: impl Fn(&dyn Record<K>, usize)) {
+fn emit<K: Key>(tenure: &Tenure<K>, report: &dyn Fn(&dyn Record<K>, usize)) {
     let leases = &tenure.holder.leases;
     if !leases.flags.is_recorded() || tenure.is_provisional() {
         return;
     }
     let number = core::ptr::from_ref(&**tenure).addr();
-    let logs = leases.recordings.logs(&leases.flags);
-    logs.iter().for_each(|log| report(&**log, number));
+    for log in &leases.recordings.logs(&leases.flags) {
+        report(&**log, number);
+    }
 }
 
 /// Records that the request waits, or has its lease since the time that `from` returns. Default: now.
-fn begin<K: Key>(tenure: &Tenure<K>, what: What, from: impl Fn() -> Option<Duration>) {
-    emit(tenure, |log, number| {
+fn begin<K: Key>(tenure: &Tenure<K>, what: What, from: &dyn Fn() -> Option<Duration>) {
+    emit(tenure, &|log, number| {
         log.begin(number, what, (tenure.key.clone(), tenure.holder.name.to_shared()), from());
     });
     // It may have ended before this was recorded.
@@ -36,7 +37,7 @@ fn begin<K: Key>(tenure: &Tenure<K>, what: What, from: impl Fn() -> Option<Durat
 /// Records that the request waits.
 #[cold]
 pub(crate) fn wait<K: Key>(tenure: &Tenure<K>) {
-    begin(tenure, What::Wait, || None);
+    begin(tenure, What::Wait, &|| None);
 }
 
 /// Records the lease, if it is held.
@@ -58,14 +59,14 @@ pub(crate) fn lease<K: Key>(tenure: &Tenure<K>) {
             Mode::Shared => Seat::Reader,
             Mode::Exclusive => Seat::Writer,
         };
-        begin(tenure, What::Lease(lease.token(), seat), began);
+        begin(tenure, What::Lease(lease.token(), seat), &began);
     }
 }
 
 /// Records that the lease was renewed.
 #[cold]
 pub(crate) fn renewal<K: Key>(tenure: &Tenure<K>) {
-    emit(tenure, |log, number| log.renew(number));
+    emit(tenure, &|log, number| log.renew(number));
 }
 
 /// Records how the request or its lease ended, if it has.
@@ -82,5 +83,5 @@ pub(crate) fn end<K: Key>(tenure: &Tenure<K>) {
         Cause::HolderEnded => "holder ended",
         Cause::Gone => "gone",
     };
-    emit(tenure, |log, number| log.end(number, how));
+    emit(tenure, &|log, number| log.end(number, how));
 }
