@@ -81,6 +81,7 @@ impl Search {
 
     /// Returns all nodes in the order in which a depth-first search leaves them. A long chain must not overflow the
     /// stack, so this does not recurse.
+    #[inline]
     fn postorder(&self) -> Vec<usize> {
         let mut unexplored: Vec<_> = self.steps.iter().map(|steps| Some(steps.iter())).collect();
         let (mut order, mut path) = (Vec::new(), Vec::new());

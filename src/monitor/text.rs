@@ -1,4 +1,6 @@
 //! Figures as text for Prometheus.
+//!
+//! The functions are `#[inline]` or generic, so that only a program that exports metrics compiles them.
 
 use core::fmt::{self, Write};
 use core::time::Duration;
@@ -51,6 +53,7 @@ impl Stats {
     /// assert!(body.contains("\nleasehold_grants_total 0\n"));
     /// ```
     #[must_use]
+    #[inline]
     pub fn to_text(&self, format: Format) -> String {
         write_all(format, lease_samples(None, self).collect())
     }
@@ -127,10 +130,12 @@ impl QueueMetrics {
 
 type Sample<'a> = (Labels<'a>, Figure<'a>);
 
+#[inline]
 fn lease_samples<'a>(name: Option<&'a str>, stats: &'a Stats) -> impl Iterator<Item = Sample<'a>> {
     stats.iter().map(move |figure| (Labels([("leases", name), ("cause", figure.cause)]), figure))
 }
 
+#[inline]
 fn write_all(format: Format, mut figures: Vec<Sample<'_>>) -> String {
     let mut text = String::new();
     // All samples of a name must follow its description, so they are taken out name by name.
@@ -147,6 +152,7 @@ fn write_all(format: Format, mut figures: Vec<Sample<'_>>) -> String {
 }
 
 /// Writes the description of a name, and all its samples.
+#[inline]
 fn write_family(text: &mut String, format: Format, figures: &[Sample<'_>]) -> fmt::Result {
     let Some((_, Figure { name, unit, description, value, .. })) = figures.first() else {
         return Ok(());
@@ -175,6 +181,7 @@ fn write_family(text: &mut String, format: Format, figures: &[Sample<'_>]) -> fm
     Ok(())
 }
 
+#[inline]
 fn write_histogram(
     text: &mut String,
     family: &str,
@@ -198,6 +205,7 @@ struct Labels<'a>([(&'static str, Option<&'a str>); 2]);
 
 impl Labels<'_> {
     /// Returns the labels, each with a comma behind it.
+    #[inline]
     fn listed(&self) -> String {
         let escape =
             |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
@@ -206,6 +214,7 @@ impl Labels<'_> {
     }
 
     /// Returns the labels in braces, or nothing if there are none.
+    #[inline]
     fn braced(&self) -> String {
         match self.listed().trim_end_matches(',') {
             "" => String::new(),

@@ -107,6 +107,7 @@ impl Picture {
     }
 
     /// Writes a text, which stays within the picture.
+    #[inline]
     fn text(&mut self, class: &str, anchor: Anchor, (x, y): (f64, f64), text: &str) {
         let half = text_width(text) / 2.0;
         let (x, anchor) = match anchor {
@@ -245,6 +246,7 @@ fn text_width(text: &str) -> f64 {
     text.chars().count() as f64 * CHARACTER
 }
 
+#[inline]
 fn shortened(text: &str, most: usize) -> String {
     if text.chars().count() <= most {
         return text.to_owned();
@@ -253,6 +255,7 @@ fn shortened(text: &str, most: usize) -> String {
 }
 
 /// Returns a text for XML, which allows neither control characters nor these two others.
+#[inline]
 fn escaped(text: &str) -> String {
     let clean = text.replace(|c: char| c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}'), " ");
     clean.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")

@@ -79,6 +79,7 @@ impl Timeline {
 
     /// Returns up to ten moments, each with a label: how much time has passed, or the time of the day if the
     /// recording is longer than a minute.
+    #[inline]
     pub(crate) fn ticks(&self) -> Vec<(Duration, String)> {
         let step = step_for(self.length);
         let is_long = self.length > Duration::from_secs(60);
@@ -143,6 +144,7 @@ impl Lane {
 }
 
 /// Puts each span into the first row that is free when it begins. The spans are sorted by their beginnings.
+#[inline]
 fn rows(spans: Vec<Span>) -> Vec<Vec<Span>> {
     let mut rows: Vec<Vec<Span>> = Vec::new();
     let (mut free, mut busy_until) = (BinaryHeap::new(), BinaryHeap::new());
@@ -161,6 +163,7 @@ fn rows(spans: Vec<Span>) -> Vec<Vec<Span>> {
 }
 
 /// Returns the time between two ticks: one that people count in, of which at most ten fit.
+#[inline]
 fn step_for(length: Duration) -> Duration {
     let mut power = 1;
     while power < 10_000_000 {
@@ -177,6 +180,7 @@ fn step_for(length: Duration) -> Duration {
 }
 
 /// Returns a time as people write it: `0`, `1.5 s`.
+#[inline]
 pub(crate) fn passed(time: Duration) -> String {
     if time.is_zero() {
         return "0".to_owned();

@@ -33,6 +33,7 @@ pub(crate) fn write(timeline: &Timeline) -> String {
 }
 
 /// Makes an event of a thread. The process has number 1, and a thread of that number would be shown as its main thread.
+#[inline]
 fn event(phase: &str, name: &str, thread: usize, rest: &str) -> String {
     let thread = thread + 1;
     format!(r#"{{"ph":"{phase}","name":{},"pid":1,"tid":{thread},{rest}}}"#, quoted(name))
@@ -62,6 +63,7 @@ fn refusals(timeline: &Timeline, thread: usize, lane: &Lane) -> impl Iterator<It
 }
 
 /// Returns a text as a JSON string.
+#[inline]
 fn quoted(text: &str) -> String {
     let mut json = String::from('"');
     for c in text.chars() {

@@ -90,6 +90,7 @@ impl GroupLines {
     }
 
     /// Returns whether a producer may add to a group of `len` items.
+    #[inline]
     pub(super) fn has_room(&self, group: Group, len: usize, ticket: Option<u64>) -> bool {
         self.lines.get(&group).map_or(len < self.capacity, |line| line.has_room(len, ticket))
     }

@@ -31,6 +31,7 @@ pub(super) struct Round {
 }
 
 impl Readers {
+    #[inline]
     pub(super) fn new() -> Arc<Self> {
         let rounds = Rounds { present: BTreeSet::new(), count: 0, wakers: Wakers::default() };
         Arc::new(Self(Lock::new(rounds)))
