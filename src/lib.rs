@@ -194,8 +194,8 @@
 //      error.rs      the table's errors
 //   3  id.rs         HolderId, Token, TableId
 //      threads/      background threads: the shared scheduler, on-demand threads, the log, the supervisor of workers
-//   2  collections/  a hash table for use under a lock, a deadline queue, a sort
-//   1  mem/          prefetching, padding, zeroed memory
+//   2  collections/  a hash table for use under a lock, an ordered map, a deadline queue, a sort
+//   1  mem/          prefetching, padding, boxed slices, zeroed memory
 //   0  sync/         atomics, locks, hazard pointers, parking, wakers: real ones or a model's
 pub mod clock;
 mod collections;

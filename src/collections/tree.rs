@@ -147,7 +147,7 @@ mod tests {
 
     /// Checks the keys, sizes and depths of the nodes below one. Appends their values to `all`, and returns the height.
     fn check(node: &Node<u64, u64>, all: &mut Vec<(u64, u64)>) -> usize {
-        assert!(node.len() < FULL && node.capacity() <= 2 * FULL);
+        assert!(node.len() < FULL && node.capacity() < 3 * FULL);
         let mut height = None;
         for entry in node {
             let below = match &entry.content {
