@@ -57,9 +57,7 @@ pub(crate) fn waker_on_drop(act: impl FnOnce() + Send + Sync + 'static) -> Waker
 
 /// Runs wakers, and returns when all of them have run.
 pub(crate) fn wake_all(wakers: impl IntoIterator<Item = Waker>) {
-    for waker in wakers {
-        run(waker);
-    }
+    wakers.into_iter().for_each(run);
 }
 
 /// Wakes a waiter when it is dropped. So the waiter is woken even if the code in between panics.
@@ -113,7 +111,7 @@ fn wake_task(waker: Waker) {
     WAKING.with(|waking| waking.set(Waking::Task));
     run(waker);
     while WAKING.with(|waking| waking.replace(Waking::Task)) == Waking::More {
-        wake_all(NEXT.with(Cell::take));
+        NEXT.with(Cell::take).into_iter().for_each(run);
     }
     WAKING.with(|waking| waking.set(Waking::Nothing));
 }
