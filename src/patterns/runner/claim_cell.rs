@@ -212,22 +212,9 @@ struct CellWait<'a, C: BackendClaim> {
     relay: Arc<Relay>,
     waits: Arc<Waits<C::LeaseKey>>,
     ended: Ended<C::LeaseKey>,
-    /// The waker that `ended` has.
-    registered: Option<WakerId>,
+    /// A clone of the waker that `ended` has, so that a probe need not fetch that one.
+    registered: Option<Waker>,
     cell: &'a ClaimCell<C>,
-}
-
-/// What [`Waker::will_wake`] compares. It identifies a task for as long as a clone of the waker exists.
-#[derive(Clone, Copy, PartialEq)]
-struct WakerId {
-    data: usize,
-    vtable: usize,
-}
-
-impl WakerId {
-    fn of(waker: &Waker) -> Self {
-        Self { data: waker.data().addr(), vtable: core::ptr::from_ref(waker.vtable()).addr() }
-    }
 }
 
 impl<C: BackendClaim> CellWait<'_, C> {
@@ -241,11 +228,11 @@ impl<C: BackendClaim> Wait for CellWait<'_, C> {
     fn poll(&mut self, task: &Waker, is_ready: &mut dyn FnMut(&Waker) -> bool) -> Result<(), Lost> {
         // A probe finds everything as the last poll has left it.
         let is_unchanged = self.waits.resume(&self.relay) == Phase::Waiting
-            && self.registered == Some(WakerId::of(task))
+            && self.registered.as_ref().is_some_and(|it| it.will_wake(task))
             && self.ended.keeps_distant_deadline();
         if !is_unchanged {
             self.ended.register(task);
-            self.registered = Some(WakerId::of(task));
+            self.registered = Some(task.clone());
             self.apply()?;
         }
         if !self.relay.lend(is_ready) {

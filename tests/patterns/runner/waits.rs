@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::future::{pending, poll_fn};
 use std::pin::pin;
 use std::rc::Rc;
-use std::task::{Poll, Waker};
+use std::task::{Poll, RawWaker, RawWakerVTable, Waker};
 use std::time::Duration;
 
 use fastrand::Rng;
@@ -18,7 +18,7 @@ use crate::support::channel::channel;
 use crate::support::erased::on_clock;
 use crate::support::pausing::{Pausing, has_paused, pause_at};
 use crate::support::schedules::{Draw, for_each_seed};
-use crate::support::{DISTANT_TIERS, LIMIT, RECLAIMED, TERM, Task, Tier, World};
+use crate::support::{DISTANT_TIERS, Flag, LIMIT, RECLAIMED, TERM, Task, Tier, World};
 
 const QUEUES: [fn() -> Queue; 3] = [Queue::new, Queue::of_leases, Queue::with_timers];
 
@@ -129,6 +129,41 @@ fn an_event_wakes_a_handler_that_has_polled_its_wait_once_and_dropped_it() {
         wait.send();
         assert_eq!(wait.task.run(), Some(Ok(())));
     }
+}
+
+/// Returns a waker that borrows another one, as some combinators make them on the stack. Its clones are those of the other.
+///
+/// # Safety
+///
+/// `task` outlives the result.
+unsafe fn borrowing(task: *const Waker) -> Waker {
+    static VTABLE: RawWakerVTable = RawWakerVTable::new(clone, wake, wake, |_| {});
+    fn clone(task: *const ()) -> RawWaker {
+        // SAFETY: it is the waker that was borrowed.
+        let clone = std::mem::ManuallyDrop::new(unsafe { &*task.cast::<Waker>() }.clone());
+        RawWaker::new(clone.data(), clone.vtable())
+    }
+    fn wake(task: *const ()) {
+        // SAFETY: as in `clone`.
+        unsafe { &*task.cast::<Waker>() }.wake_by_ref();
+    }
+    // SAFETY: the functions only read `task`.
+    unsafe { Waker::new(task.cast(), &VTABLE) }
+}
+
+#[test]
+fn a_revocation_wakes_the_new_task_of_a_wait_whose_waker_has_the_address_of_the_former() {
+    let lent = Lent::new(Queue::of_leases());
+    let mut wait = Task::new(lent.job.renew_until(pending::<()>()));
+    let tasks = [Flag::new(false), Flag::new(false)];
+    let mut place = Box::new(Waker::noop().clone());
+    for task in &tasks {
+        *place = task.waker();
+        // SAFETY: the waker is dropped before `place` changes.
+        assert!(wait.poll_with(&unsafe { borrowing(&raw const *place) }).is_none());
+    }
+    drop(lent.queue.world.leases.revoke(1, TERM));
+    assert!(tasks[1].is_set());
 }
 
 #[test]
