@@ -116,17 +116,26 @@ impl<K: Key> PermitTable<K> {
         }
     }
 
-    /// Revokes a grant that no holder of these leases has: its request was not polled yet, or is of other `Leases`.
+    /// Revokes a grant that no holder of these leases had just now: its request was not polled yet, or is of other `Leases`.
     fn revoke_unheld(
         &self,
         (shard, index, serial): (u16, usize, u64),
         request: Option<Tenure<K>>,
         grace: Duration,
     ) -> Option<Reply<Result<(), RevokeError>>> {
-        let grace = self.time.ticks_at_most(grace);
-        self.update(shard, |shard, now, deferred| {
-            shard.revoke((index, serial), now, grace, deferred)
+        let ticks = self.time.ticks_at_most(grace);
+        let is_held = self.update(shard, |shard, now, deferred| {
+            shard.by_serial(index, serial)?;
+            // The request may have returned its lease meanwhile, and a long call may have set a distant deadline. To distrust
+            // all copies until then would make the checks of every other permit take a lock.
+            if request.as_ref().is_some_and(|request| request.granted().is_some()) {
+                return Some(true);
+            }
+            shard.revoke((index, serial), now, ticks, deferred).map(|()| false)
         })?;
+        if is_held {
+            return request.filter(|held| held.revoke(grace)).map(end_of);
+        }
         // The request may be about to return the lease: the work is to learn of it at once, too.
         request.iter().for_each(Tenure::report_end);
         let permits = self.share();
@@ -323,5 +332,32 @@ impl<K: Key> Backend<K> for PermitTable<K> {
 
     fn stats(&self) -> Stats {
         (0..SHARDS).fold(Stats::default(), |sum, number| sum.plus(&self.lock(number).stats()))
+    }
+}
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use super::*;
+    use crate::leases::{Cause, Leases};
+
+    #[test]
+    fn a_revocation_that_has_missed_the_collection_distrusts_no_other_permit() {
+        let term = Duration::from_secs(3600);
+        let holder = Leases::<u64>::default().holder("ann", term);
+        let mut permit = holder.permit(1, 1).wait().unwrap();
+        let other = holder.permit(2, 1).wait().unwrap();
+        let request = permit.lease.tenure().clone();
+        let leases = &request.holder.leases;
+        let host = leases.local().unwrap().clone().permit_host();
+        let permits = host.permit_table(&|| unreachable!()).downcast::<PermitTable<u64>>().unwrap();
+        let (at, index, grant) = permits.grants(leases, &1)[0];
+
+        // The revoking thread has seen the request without its lease, and resumes after the long call has begun.
+        permit.renew_for(Duration::MAX).unwrap();
+        let place = (at.shard(), index, grant.serial);
+        assert!(permits.revoke_unheld(place, Some(request.clone()), term).is_some());
+
+        assert_eq!(permit.renew().unwrap_err().cause, Cause::Revoked);
+        assert!(permits.trusts(permits.grants(leases, other.key())[0].2.deadline));
     }
 }
