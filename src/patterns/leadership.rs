@@ -34,6 +34,7 @@ use core::pin::{Pin, pin};
 use core::task::{Context, Poll};
 use core::time::Duration;
 
+use super::lifo;
 use super::registry::{
     self, Entry, Event, Find, KeyFormat, Provider, Register, Registration, Registry,
 };
@@ -349,7 +350,7 @@ impl<V: Send + Sync + 'static> Candidate<V> {
     /// # Ok::<(), std::io::Error>(())
     /// ```
     pub fn campaign(&self, value: V) -> Campaign<V> {
-        Campaign(self.provider.register((), value))
+        Campaign { request: self.provider.register((), value), has_waited: false, won: None }
     }
 
     /// Ends the candidate permanently. Its waiting and future campaigns fail. If it leads, the next candidate takes
@@ -408,7 +409,12 @@ impl<V: Send + Sync + 'static> Candidate<V> {
 /// # Ok::<(), AcquireError>(())
 /// ```
 #[must_use = "a campaign begins when it is awaited or waited for"]
-pub struct Campaign<V: Send + Sync + 'static = ()>(Register<(), V>);
+pub struct Campaign<V: Send + Sync + 'static = ()> {
+    request: Register<(), V>,
+    has_waited: bool,
+    /// The result, while the task yields.
+    won: Option<Leadership<V>>,
+}
 
 impl<V: Send + Sync + 'static> Campaign<V> {
     /// Sets the timeout, counted from the first poll. Default: no limit.
@@ -417,7 +423,7 @@ impl<V: Send + Sync + 'static> Campaign<V> {
     ///
     /// See [`Campaign`].
     pub fn timeout(self, limit: Duration) -> Self {
-        Self(self.0.timeout(limit))
+        Self { request: self.request.timeout(limit), ..self }
     }
 
     /// Makes the campaign fail with [`AcquireError::Held`] if another candidate leads, instead of waiting.
@@ -436,12 +442,12 @@ impl<V: Send + Sync + 'static> Campaign<V> {
     /// # Ok::<(), AcquireError>(())
     /// ```
     pub fn if_free(self) -> Self {
-        Self(self.0.if_free())
+        Self { request: self.request.if_free(), ..self }
     }
 
     /// Bounds the number of candidates that wait, like [`Acquire::max_waiters`](crate::Acquire::max_waiters).
     pub fn max_waiters(self, limit: usize) -> Self {
-        Self(self.0.max_waiters(limit))
+        Self { request: self.request.max_waiters(limit), ..self }
     }
 
     /// Blocks the thread until the candidate leads. In async code, await the campaign instead.
@@ -455,7 +461,7 @@ impl<V: Send + Sync + 'static> Campaign<V> {
     ///
     /// See [`Campaign`].
     pub fn wait(self) -> Result<Leadership<V>, AcquireError> {
-        self.0.wait().map(Leadership)
+        self.won.map_or_else(|| self.request.wait().map(Leadership), Ok)
     }
 }
 
@@ -463,7 +469,22 @@ impl<V: Send + Sync + 'static> Future for Campaign<V> {
     type Output = Result<Leadership<V>, AcquireError>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.get_mut().0).poll(cx).map(|done| done.map(Leadership))
+        let this = self.get_mut();
+        if let Some(won) = this.won.take() {
+            return Poll::Ready(Ok(won));
+        }
+        let (polled, has_woken) = lifo::with_wakes(|| Pin::new(&mut this.request).poll(cx));
+        match polled {
+            Poll::Pending => this.has_waited = true,
+            // An observer was woken, and its task may be the next candidate. It must run even if this leader blocks.
+            // A campaign that wins at once has found no other candidate waiting.
+            Poll::Ready(Ok(won)) if this.has_waited && has_woken => {
+                this.won = Some(Leadership(won));
+                cx.waker().wake_by_ref();
+            }
+            Poll::Ready(done) => return Poll::Ready(done.map(Leadership)),
+        }
+        Poll::Pending
     }
 }
 
@@ -713,7 +734,7 @@ impl<V: Send + Sync + 'static> fmt::Debug for Candidate<V> {
 
 impl<V: Send + Sync + 'static> fmt::Debug for Campaign<V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Campaign").field(&self.0).finish()
+        f.debug_tuple("Campaign").field(&self.request).finish()
     }
 }
 

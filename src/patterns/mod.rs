@@ -5,6 +5,7 @@ mod changes;
 pub mod claims;
 pub mod flights;
 pub mod leadership;
+mod lifo;
 pub mod map;
 mod next_error;
 pub mod reads;

@@ -7,6 +7,8 @@ mod guarantees;
 #[cfg(not(leasehold_tiny))]
 mod large_values;
 mod leadership;
+#[cfg(not(leasehold_tiny))]
+mod lifo;
 mod messages;
 mod permits;
 mod reads;

@@ -15,10 +15,11 @@ use crate::collections::key_index::Search;
 use crate::key::Key;
 use crate::key::hasher::DefaultHashBuilder;
 use crate::leases::{Cause, Holder, Leases};
+use crate::patterns::lifo;
 use crate::sync::close_signal::CloseListener;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_atomic::AtomicBool;
-use crate::sync::wake::{wake_all, weak_waker};
+use crate::sync::wake::weak_waker;
 use crate::sync::{Lock, panics};
 
 /// The most claims that one sweep checks, so that a mass expiry delays no other deadline.
@@ -140,7 +141,7 @@ impl<K: Key, T> Shared<K, T> {
         }
         drop(state);
         if !wakes.is_empty() {
-            wake_all(wakes);
+            lifo::wake(wakes);
         }
         for item in replaced {
             // This thread may be claiming an unrelated item.

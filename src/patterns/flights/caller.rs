@@ -135,12 +135,24 @@ impl<'a, K: Key, T: Send + Sync + 'static> Caller<'a, K, T> {
             }
         };
         let (now, mut watch) = (self.leases().now(), Some(lease.watch()));
-        let has_allowance = self.update(|flight, part, deferred| {
-            flight.lead(seat, &mut watch, now);
-            *part = if watch.is_none() { Part::Leads(now) } else { Part::Follows };
-            flight.put_back(Request::Unsent, deferred);
-            flight.allowed_until().is_some()
-        });
+        let mut next = None;
+        let has_allowance = loop {
+            let has_allowance = self.update(|flight, part, deferred| {
+                if next.is_none() && flight.has_other_followers(seat) {
+                    return None;
+                }
+                flight.lead(seat, &mut watch, now);
+                *part = if watch.is_none() { Part::Leads(now) } else { Part::Follows };
+                flight.put_back(next.take().unwrap_or(Request::Unsent), deferred);
+                Some(flight.allowed_until().is_some())
+            });
+            if let Some(has_allowance) = has_allowance {
+                break has_allowance;
+            }
+            // Queue the request for the next takeover. A follower that was woken to do that could be stranded in this
+            // thread's LIFO slot by a fill that blocks. If the request is not queued, the followers send it again.
+            next = Some(self.poll_request(Request::Unsent).err().unwrap_or(Request::Unsent));
+        };
         if has_allowance {
             self.shared.renew_leader(self.id);
         }

@@ -5,7 +5,7 @@
 //! **Takeover.** However many follow, the flight has one [`Request`] in the lease's queue, which belongs to none of them.
 //! Its grant wakes the followers in arrival order, and the first to run takes the lease. So a follower that is never
 //! polled again delays nobody. While there are followers, the request is queued, or one of them is polling it, or they
-//! have been woken to do so.
+//! have been woken to do so. A new leader queues the next request itself, before it runs its fill.
 //!
 //! **Fairness.** An executor may always run the youngest follower first. So a follower that was overtaken, and has been
 //! polled since, is the *heir*: the next grant is reserved for it, for a short time in case it has stalled.
@@ -304,7 +304,12 @@ impl<K: Key, T> Flight<K, T> {
         })
     }
 
-    /// Returns the request: `Unsent` if it was granted or has failed.
+    /// Returns whether others would be left following if this follower led.
+    pub(super) fn has_other_followers(&self, at: usize) -> bool {
+        self.followers > 1 && !self.has_result(at)
+    }
+
+    /// Returns the request: `Unsent` if it has failed, or was granted and not sent again.
     #[inline]
     pub(super) fn put_back(&mut self, request: Request<K>, deferred: &mut Deferred<K, T>) {
         self.request = request;

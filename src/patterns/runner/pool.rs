@@ -25,9 +25,10 @@ use super::job::Job;
 use super::report::{Failure, Summary};
 use crate::key::Key;
 use crate::leases::Reply;
+use crate::patterns::lifo;
 use crate::patterns::next_error::NextError;
 use crate::sync::std_arc::Arc;
-use crate::sync::wake::{wake_all, weak_waker};
+use crate::sync::wake::weak_waker;
 use crate::sync::{Lock, panics};
 use crate::threads::log;
 use crate::threads::{Errand, PATIENCE, RunError, ThreadSupervisor, Watchdog};
@@ -162,6 +163,14 @@ impl<T, K> State<T, K> {
         self.wakes.extend(self.supervisor.take());
     }
 
+    /// Stops claiming, and returns the source for the caller to drop after the lock.
+    pub(super) fn stop(&mut self) -> Option<Source<T, K>> {
+        // The supervisor first: if the caller blocks next, the task that it woke last may be stranded.
+        self.wake_supervisor();
+        self.wakes.extend(self.slots.iter_mut().filter_map(|(_, slot)| slot.waker.take()));
+        self.source.take()
+    }
+
     /// Takes the job out of a slot. The caller must end its claim. It is unconfirmed until it is
     /// [counted](Pool::count).
     pub(super) fn take_job(&mut self, slot: usize) -> Option<Job<T, K>> {
@@ -236,7 +245,7 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
         if !state.wakes.is_empty() {
             let wakes = mem::take(&mut state.wakes);
             drop(state);
-            wake_all(wakes);
+            lifo::wake(wakes);
         }
         result
     }
@@ -287,10 +296,7 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
             if !state.is_done && state.error.is_none() {
                 state.error = error;
             }
-            let source = state.source.take()?;
-            state.wakes.extend(state.slots.iter_mut().filter_map(|(_, slot)| slot.waker.take()));
-            state.wake_supervisor();
-            Some(source)
+            if state.source.is_some() { state.stop() } else { None }
         });
         drop(source);
     }
@@ -373,6 +379,10 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
             pool.change(|state| {
                 state.alarms.push(slot);
                 state.wake_supervisor();
+                if pool.threads.is_none() {
+                    // A task that revokes the job may block next. Then this worker is stranded instead of the supervisor.
+                    state.wakes.extend(state.slots.get_mut(slot).and_then(|it| it.waker.take()));
+                }
             });
         })
     }

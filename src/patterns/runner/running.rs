@@ -94,15 +94,14 @@ pub(super) trait Control: Send + Sync {
 
 impl<T: Send + Sync + 'static, K: Key> Control for Pool<T, K> {
     fn shutdown(&self, grace: Duration) {
-        self.stop(None);
         // A timer waits for the next tick at least, which a manual clock may never reach.
         let deadline = if grace.is_zero() { Reply::new(async {}) } else { self.sleep(grace) };
         // No job begins after `stop`, so these are all.
-        let jobs: Vec<_> = self.change(|state| {
+        let (source, jobs): (_, Vec<_>) = self.change(|state| {
             state.deadline = Some(deadline);
-            state.wake_supervisor();
-            state.slots.iter().filter_map(|(_, slot)| slot.job.clone()).collect()
+            (state.stop(), state.slots.iter().filter_map(|(_, slot)| slot.job.clone()).collect())
         });
+        drop(source);
         for job in jobs {
             job.claim().stop_signal().raise();
             panics::catch(|| drop(job));

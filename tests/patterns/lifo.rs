@@ -1,0 +1,383 @@
+//! A task is woken on one of tokio's workers, and user code then blocks that worker. The task must not stay in its LIFO slot.
+
+use std::future::pending;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use leasehold::claims::{Claims, PushOptions};
+use leasehold::runner::{self, Runner, Running};
+use leasehold::shards::{Member, Shards};
+use leasehold::{Flights, Lease};
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::Notify;
+
+use super::claims::Queue;
+use super::leadership::Vote;
+use crate::support::channel::{Receiver, Sender, channel};
+use crate::support::keys::{Census, Odd, Op};
+use crate::support::{RECLAIMED, TERM, TICK, Task, Tier, World};
+
+const WORKERS: usize = 4;
+/// Only a test that fails waits this long.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+type Job = runner::Job<u64, u64>;
+type Work =
+    Pin<Box<dyn Future<Output = Result<(), Box<dyn std::error::Error + Send + Sync>>> + Send>>;
+
+/// What tasks tell the test.
+#[derive(Debug, PartialEq)]
+enum Event {
+    Blocked,
+    Began(u64),
+    Failed(u64),
+}
+
+/// The tasks' side of a [`Stage`].
+#[derive(Clone)]
+struct Actor {
+    events: Sender<Event>,
+    curtain: Arc<Mutex<Receiver<()>>>,
+}
+
+impl Actor {
+    fn tell(&self, event: Event) {
+        _ = self.events.send(event);
+    }
+
+    /// Blocks the thread until the test has ended.
+    fn block(&self) {
+        self.tell(Event::Blocked);
+        _ = self.curtain.lock().unwrap().recv();
+    }
+}
+
+/// A runtime with several workers, of which a test blocks one.
+struct Stage {
+    /// Is dropped first, as the runtime waits for its threads.
+    _curtain: Sender<()>,
+    runtime: Runtime,
+    events: Receiver<Event>,
+    actor: Actor,
+}
+
+impl Stage {
+    fn new() -> Self {
+        let runtime = Builder::new_multi_thread().worker_threads(WORKERS).build().unwrap();
+        let (_curtain, closed) = channel();
+        let (sender, events) = channel();
+        let actor = Actor { events: sender, curtain: Arc::new(Mutex::new(closed)) };
+        Self { _curtain, runtime, events, actor }
+    }
+
+    fn spawn<F: Future<Output = ()> + Send + 'static>(&self, task: impl FnOnce(Actor) -> F) {
+        self.runtime.spawn(Box::pin(task(self.actor.clone())) as runner::Task);
+    }
+
+    /// Starts a runner that reports its failed attempts.
+    fn start(
+        &self,
+        runner: Runner<u64, u64>,
+        handler: impl Fn(Job, Actor) -> Work + Send + Sync + 'static,
+    ) -> Running {
+        let (actor, reporter) = (self.actor.clone(), self.actor.clone());
+        let runner = runner.on_failure(move |failure| {
+            if let runner::Failure::Attempt { key, .. } = failure {
+                reporter.tell(Event::Failed(*key));
+            }
+        });
+        let _context = self.runtime.enter();
+        runner.spawn_tasks(tokio::spawn, move |job| handler(job, actor.clone())).unwrap()
+    }
+
+    /// Waits until all tasks wait, while so many workers are blocked.
+    fn settle(&self, blocked: usize) {
+        let metrics = self.runtime.metrics();
+        let is_parked = |worker: &usize| metrics.worker_park_unpark_count(*worker) % 2 == 1;
+        wait_until(|| {
+            metrics.global_queue_depth() == 0
+                && (0..WORKERS).filter(is_parked).count() == WORKERS - blocked
+        });
+    }
+
+    /// Waits for some events, which may come in any order and among others.
+    #[track_caller]
+    fn expect(&self, events: impl IntoIterator<Item = Event>) {
+        let mut missing = Vec::from_iter(events);
+        while !missing.is_empty() {
+            let Ok(event) = self.events.recv_timeout(PATIENCE) else { panic!("no {missing:?}") };
+            missing.retain(|expected| *expected != event);
+        }
+    }
+}
+
+#[track_caller]
+fn wait_until(mut holds: impl FnMut() -> bool) {
+    let start = Instant::now();
+    while !holds() {
+        assert!(start.elapsed() < PATIENCE);
+        thread::sleep(Duration::from_millis(1));
+    }
+}
+
+fn hang(job: Job, actor: Actor) -> Work {
+    actor.tell(Event::Began(*job.key()));
+    Box::pin(pending())
+}
+
+fn keep_and_block(job: Job, actor: Actor) -> Work {
+    job.renew_for(Duration::MAX).unwrap();
+    actor.block();
+    Box::pin(async { Ok(()) })
+}
+
+/// Lets the runner give up on its blocked worker.
+fn assert_shuts_down(world: &World, reply: impl Future) {
+    let mut reply = Task::new(reply);
+    wait_until(|| {
+        world.jump(Duration::from_secs(1));
+        reply.poll().is_some()
+    });
+}
+
+#[test]
+fn a_runner_carries_on_while_the_handler_that_grows_its_pool_blocks() {
+    let (queue, stage) = (Queue::of_leases().filled(32), Stage::new());
+    let runner = queue.jobs.runner("ann", TERM).concurrency(500);
+    let running = stage.start(runner, |job, actor| match job.key() {
+        33 => keep_and_block(job, actor),
+        _ => hang(job, actor),
+    });
+    stage.expect((1..=32).map(Event::Began));
+    stage.settle(0);
+    queue.jobs.push(33, 0).unwrap();
+    stage.expect([Event::Blocked]);
+
+    (34..=200).for_each(|key| queue.jobs.push(key, 0).unwrap());
+    stage.expect((34..=200).map(Event::Began));
+    queue.world.jump(RECLAIMED + TICK);
+    stage.expect([Event::Failed(1)]);
+    assert_shuts_down(&queue.world, running.shutdown(Duration::from_secs(1)));
+}
+
+#[test]
+fn a_runner_starts_while_the_task_that_has_started_it_blocks() {
+    let (queue, stage) = (Queue::with(1), Stage::new());
+    let runner = queue.jobs.runner("ann", TERM);
+    stage.spawn(async |actor| {
+        let handler = actor.clone();
+        let _running = runner.spawn_tasks(tokio::spawn, move |job| hang(job, handler.clone()));
+        actor.block();
+    });
+    stage.expect([Event::Blocked, Event::Began(1)]);
+}
+
+#[test]
+fn a_retry_begins_while_the_report_of_its_failure_blocks() {
+    let (queue, stage) = (Queue::new(), Stage::new());
+    let (actor, reporter) = (stage.actor.clone(), stage.actor.clone());
+    let runner = queue.jobs.runner("ann", TERM).concurrency(2).backoff(Duration::ZERO..=TERM);
+    let handler = move |job: Job| match job.attempt() {
+        1 => Box::pin(async { Err("failed".into()) }),
+        _ => hang(job, actor.clone()),
+    };
+    let _context = stage.runtime.enter();
+    let _running = runner.on_failure(move |_| reporter.block()).spawn_tasks(tokio::spawn, handler);
+    stage.settle(0);
+    queue.jobs.push(1, 0).unwrap();
+    stage.expect([Event::Blocked, Event::Began(1)]);
+}
+
+#[test]
+fn the_next_job_of_a_group_begins_while_the_destructor_of_the_last_item_blocks() {
+    const BLOCKS: u64 = 9;
+    let (jobs, stage) = (Claims::from(World::<Odd>::of(Tier::Distant).table), Stage::new());
+    let (census, actor) = (Census::new(), stage.actor.clone());
+    census.plan(move |op, id| _ = (op == Op::Drop && id == BLOCKS).then(|| actor.block()));
+    let (actor, gate) = (stage.actor.clone(), Arc::new(Notify::new()));
+    let opened = gate.clone();
+    let handler = move |job: runner::Job<Odd, Odd>| -> Work {
+        actor.tell(Event::Began(job.key().id));
+        let opened = opened.clone();
+        Box::pin(async move {
+            opened.notified().await;
+            Ok(())
+        })
+    };
+    for (key, item) in [(1, BLOCKS), (2, 0)] {
+        let (key, item) = (Odd::new(key, &census), Odd::new(item, &census));
+        assert!(jobs.push_with(key, item, PushOptions::new().group("account")).is_ok());
+    }
+    let _context = stage.runtime.enter();
+    let _running = jobs.runner("ann", TERM).concurrency(2).spawn_tasks(tokio::spawn, handler);
+    stage.settle(0);
+    gate.notify_one();
+    stage.expect([Event::Blocked, Event::Began(2)]);
+}
+
+#[test]
+fn a_producer_pushes_while_the_next_handler_of_the_worker_that_made_room_blocks() {
+    let (queue, stage) = (Queue::with(2), Stage::new());
+    let jobs = queue.jobs.clone().max_capacity(2);
+    let runner = jobs.runner("ann", TERM);
+    stage.spawn(async move |actor| {
+        jobs.push_waiting(3, 0).await.unwrap();
+        actor.tell(Event::Began(3));
+    });
+    stage.settle(0);
+    let _running = stage.start(runner, |job, actor| match job.key() {
+        1 => Box::pin(async { Ok(()) }),
+        _ => keep_and_block(job, actor),
+    });
+    stage.expect([Event::Blocked, Event::Began(3)]);
+}
+
+#[test]
+fn a_job_begins_while_the_handler_that_has_pushed_it_blocks() {
+    let (queue, stage) = (Queue::new(), Stage::new());
+    let jobs = queue.jobs.clone();
+    let runner = queue.jobs.runner("ann", TERM).concurrency(2);
+    let _running = stage.start(runner, move |job, actor| match job.key() {
+        1 => {
+            jobs.push(2, 0).unwrap();
+            keep_and_block(job, actor)
+        }
+        _ => hang(job, actor),
+    });
+    stage.settle(0);
+    queue.jobs.push(1, 0).unwrap();
+    stage.expect([Event::Blocked, Event::Began(2)]);
+}
+
+#[test]
+fn the_supervisor_runs_while_a_handler_that_has_found_its_lease_expired_blocks() {
+    let (queue, stage) = (Queue::of_leases(), Stage::new());
+    let clock = queue.world.clock.clone();
+    let _running = stage.start(queue.jobs.runner("ann", TERM), move |job, actor| {
+        clock.advance(RECLAIMED);
+        assert!(job.renew().is_err());
+        actor.block();
+        Box::pin(pending())
+    });
+    stage.settle(0);
+    queue.jobs.push(1, 0).unwrap();
+    stage.expect([Event::Blocked, Event::Failed(1)]);
+}
+
+#[test]
+fn the_supervisor_runs_while_a_task_that_has_revoked_a_job_blocks() {
+    let (queue, stage) = (Queue::of_leases().filled(2), Stage::new());
+    let _running = stage.start(queue.jobs.runner("ann", TERM).concurrency(2), hang);
+    stage.expect([Event::Began(1), Event::Began(2)]);
+    stage.settle(0);
+    let leases = queue.world.leases.clone();
+    stage.spawn(async move |actor| {
+        drop(leases.revoke(1, TERM));
+        actor.block();
+    });
+    stage.expect([Event::Blocked]);
+    queue.world.jump(RECLAIMED + TICK);
+    stage.expect([Event::Failed(2)]);
+}
+
+#[test]
+fn a_shutdown_keeps_its_deadline_while_the_task_that_has_asked_for_it_blocks() {
+    let (queue, stage) = (Queue::with(1), Stage::new());
+    let running = stage.start(queue.jobs.runner("ann", TERM), hang);
+    stage.expect([Event::Began(1)]);
+    stage.settle(0);
+    let (sender, replies) = channel();
+    stage.spawn(async move |actor| {
+        _ = sender.send(running.shutdown(Duration::from_secs(1)));
+        actor.block();
+    });
+    assert_shuts_down(&queue.world, replies.recv().unwrap());
+}
+
+#[test]
+fn a_follower_takes_over_from_a_fill_that_blocks_just_after_its_own_takeover() {
+    let (world, stage) = (World::new(), Stage::new());
+    let flights = Flights::<u64, u64>::new(&world.leases, "fetcher", TERM);
+    let hung = flights.join(1).unwrap();
+    // The oldest follower is overtaken, and so becomes the heir. Then only that one is woken for the next lease.
+    let (heir, youngest) = (flights.join(1).unwrap(), flights.join(1).unwrap());
+    drop(hung);
+    let overtaker = Task::waiting(youngest.run(async |_| pending().await));
+    stage.spawn(async move |actor| {
+        let fill = async move |_: &mut _| {
+            actor.block();
+            0
+        };
+        _ = heir.run(fill).await;
+    });
+    let other = flights.join(1).unwrap();
+    stage.spawn(async move |actor| actor.tell(Event::Began(other.run(async |_| 7).await.unwrap())));
+    stage.settle(0);
+
+    drop(overtaker);
+    stage.expect([Event::Blocked]);
+    world.jump(RECLAIMED + TICK);
+    stage.expect([Event::Began(7)]);
+}
+
+/// Returns a member that receives in a task, as a channel of its shards.
+fn receive(stage: &Stage, mut member: Member) -> Receiver<Lease<u64>> {
+    let (sender, shards) = channel();
+    stage.spawn(async move |_| {
+        while let Some(shard) = member.recv_async().await {
+            _ = sender.send(shard);
+        }
+    });
+    stage.settle(0);
+    shards
+}
+
+#[test]
+fn a_member_receives_while_one_that_has_just_joined_blocks() {
+    let (world, stage) = (World::new(), Stage::new());
+    let shards = Shards::with_leases(6, world.leases.clone()).even();
+    // The shards of this member stay free, so the newcomer gets one of them at once.
+    let mut absent = shards.member("ann", TERM);
+    drop(absent.recv());
+    let received = receive(&stage, shards.member("bob", TERM));
+    let held = Vec::from_iter(received.try_iter());
+    let mut newcomer = shards.member("cy", TERM);
+    stage.spawn(async move |actor| {
+        let _shard = newcomer.recv_async().await;
+        actor.block();
+    });
+    stage.expect([Event::Blocked]);
+    drop(held);
+    assert!(received.recv_timeout(PATIENCE).is_ok());
+}
+
+#[test]
+fn a_candidate_that_also_observes_takes_over_from_a_leader_that_blocks_at_once() {
+    let (vote, stage) = (Vote::new(), Stage::new());
+    let [ann, bob, cy] = ["ann", "bob", "cy"].map(|name| vote.election.candidate(name, TERM));
+    let first = ann.campaign(0).wait().unwrap();
+    let mut second = bob.campaign(0);
+    drop(Task::waiting(&mut second));
+    let (mut third, mut changes) = (cy.campaign(0), vote.election.observe());
+    stage.spawn(async move |actor| {
+        loop {
+            tokio::select! {
+                _ = &mut third => return actor.tell(Event::Began(3)),
+                _ = changes.recv_async() => {}
+            }
+        }
+    });
+    stage.settle(0);
+    drop(first);
+    stage.settle(0);
+
+    stage.spawn(async move |actor| {
+        let _lead = second.await.unwrap();
+        actor.block();
+    });
+    stage.expect([Event::Blocked]);
+    vote.jump(RECLAIMED + TICK);
+    stage.expect([Event::Began(3)]);
+}
