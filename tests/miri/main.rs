@@ -6,14 +6,15 @@
 //!
 //! `.ci/run miri_native` runs them without Miri, and fails if they miss such a module.
 //!
-//! Miri is thousands of times slower than a processor. So a test makes a few dozen calls, starts no process, and lets a
-//! lease expire only by a manual clock.
+//! Miri is thousands of times slower than a processor. So a test makes a few dozen calls, and starts no process. The
+//! fixed scripts let a lease expire only by a manual clock. The calls in `random` have short terms on the real one.
 #![cfg(any(miri, clippy))]
 
 mod features;
 mod leases;
 mod locks;
 mod patterns;
+mod random;
 mod sessions;
 mod table;
 
