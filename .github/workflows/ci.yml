@@ -61,7 +61,8 @@ jobs:
   miri:
     name: miri with ${{ matrix.borrows }} borrows ${{ matrix.features }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    # A seed takes about half an hour on one core, and the four may run one after the other.
+    timeout-minutes: 180
     strategy:
       fail-fast: false
       matrix:
@@ -69,7 +70,8 @@ jobs:
         features: ['', 'metrics,serde,tokio,tracing']
     env:
       # Pinned, so that a change in Miri does not fail an unrelated pull request.
-      RUSTUP_TOOLCHAIN: nightly-2026-02-20
+      # Before July 2026, a nightly may report false data races: https://github.com/rust-lang/miri/issues/5104
+      RUSTUP_TOOLCHAIN: nightly-2026-07-15
       FEATURES: ${{ matrix.features }}
       MIRIFLAGS: >-
         -Zmiri-ignore-leaks -Zmiri-permissive-provenance -Zmiri-many-seeds=0..4
