@@ -75,7 +75,8 @@ fn queues_stay_in_order_and_tokens_rise_across_all_growths() {
                 // Their counts would keep all keys out of its few lines.
                 fillers.clear();
             }
-            for _ in 0..GROWS_ONCE / 2 {
+            // `growths` visits every lease, so the steps grow with their number.
+            for _ in 0..(GROWS_ONCE / 2).max(fillers.len() as u64 / 4) {
                 let key = filler_keys.next().expect("it has stopped growing");
                 fillers.push(filler.acquire(key).wait().unwrap());
             }
