@@ -1,5 +1,6 @@
 //! Keyed locks that never expire.
 
+mod fickle;
 mod guarantees;
 mod readers;
 mod reports;

@@ -2,7 +2,6 @@
 
 use std::cell::Cell;
 use std::collections::HashSet;
-use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Wake, Waker};
@@ -11,6 +10,7 @@ use std::thread;
 use leasehold::lock::WriteGuard;
 use leasehold::{Fenced, KeyedRwLock};
 
+use super::fickle::{Fickle, IS_EQUAL};
 use super::odd;
 use crate::support::Task;
 use crate::support::keys::{Odd, Op, has_acted, meanwhile, planned_panic};
@@ -169,19 +169,6 @@ fn a_writer_can_leave_or_downgrade_during_its_adoption() {
 /// The second writer misses the first. The third finds both, and the pool has room for only one.
 #[test]
 fn an_inconsistent_key_harms_no_other_request() {
-    thread_local!(static IS_EQUAL: Cell<bool> = const { Cell::new(true) });
-    #[derive(Clone)]
-    struct Fickle;
-    impl Hash for Fickle {
-        fn hash<H: Hasher>(&self, _: &mut H) {}
-    }
-    impl PartialEq for Fickle {
-        fn eq(&self, _: &Self) -> bool {
-            IS_EQUAL.replace(true)
-        }
-    }
-    impl Eq for Fickle {}
-
     let lock = KeyedRwLock::<Fickle>::new();
     let first = lock.write(Fickle).wait();
     IS_EQUAL.set(false);

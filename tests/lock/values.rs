@@ -2,7 +2,6 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::thread;
@@ -11,6 +10,7 @@ use std::time::Duration;
 use leasehold::LockedMap;
 use leasehold::lock::{LimitedRequest, LockError, Request, ValueGuard};
 
+use super::fickle::{Fickle, HASHES};
 use super::{SECOND, Time, odd};
 use crate::support::Task;
 use crate::support::channel::channel;
@@ -129,19 +129,9 @@ fn the_map_can_change_during_any_method_of_a_key() {
 
 #[test]
 fn an_inconsistent_key_gets_no_second_reference_to_a_value() {
-    thread_local!(static HASHES: Cell<[u64; 2]> = const { Cell::new([0; 2]) });
-    /// Its hash is always the same for the values, and new for the lock, which hashes it next.
-    #[derive(Clone, PartialEq, Eq)]
-    struct Fickle;
-    impl Hash for Fickle {
-        fn hash<H: Hasher>(&self, hasher: &mut H) {
-            let [first, next] = HASHES.get();
-            HASHES.set([next; 2]);
-            first.hash(hasher);
-        }
-    }
     let map = LockedMap::<Fickle, ()>::new();
     let lock = |hash| {
+        // The hash is always the same for the values, and new for the lock, which hashes the key next.
         HASHES.set([0, hash]);
         catch_unwind(AssertUnwindSafe(|| map.lock(Fickle).timeout(Duration::ZERO).wait()))
     };
