@@ -21,7 +21,7 @@ check_miri_suite() {
     local profile=$scratch/miri.callgrind problems
     local runner="['valgrind', '-q', '--tool=callgrind', '--fair-sched=yes', '--compress-strings=no', '--callgrind-out-file=$profile']"
     RUSTFLAGS="--cfg miri" timeout --kill-after=10 600 cargo test --locked -p leasehold --target-dir target/miri-native \
-        --features tokio,tracing --test miri \
+        --features tokio,tracing --test miri "${unoptimised_support[@]}" \
         --config "profile.dev.package.leasehold.debug='line-tables-only'" --config "target.'cfg(miri)'.runner=$runner"
     problems=$(
         comm -23 <(unsafe_files) <(executed_files "$profile") | sed 's|$| has unsafe code, and tests/miri runs none of it|'

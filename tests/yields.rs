@@ -4,6 +4,8 @@
 #![cfg(all(target_os = "linux", target_env = "gnu", target_pointer_width = "64"))]
 #![cfg(not(any(leasehold_tiny, leasehold_loom, leasehold_shuttle)))]
 
+extern crate support;
+
 use std::cell::Cell;
 use std::sync::Barrier;
 use std::sync::atomic::AtomicU64;

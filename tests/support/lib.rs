@@ -1,7 +1,8 @@
 //! Support code shared by the test binaries and the fuzz targets.
 //!
 //! This is a crate, not a module, because unoptimised builds reuse the generic code that a dependency has instantiated.
-//! The table and `Leases` with the common key types are therefore compiled once instead of once per binary.
+//! The table and `Leases` with the common key types are therefore compiled once instead of once per binary. This crate
+//! is optimised, so these instances also run faster.
 
 pub mod channel;
 mod encoding;
@@ -27,9 +28,11 @@ mod world;
 pub use world::*;
 
 /// Instantiates the generic code that several test binaries need. It is never called.
+///
+/// Optimised code takes about four times as long to compile, so what only one binary needs does not belong here.
 pub fn instantiate(world: &World, odd: keys::Odd) {
     use leasehold::table::{LeaseTable, Revoke};
-    use leasehold::{Key, Leases};
+    use leasehold::{Key, KeyedLock, Leases, Sessions};
 
     fn on_manual_clock<K: Key>(key: K) {
         let (table, _) = table::table::<K>();
@@ -45,7 +48,10 @@ pub fn instantiate(world: &World, odd: keys::Odd) {
     let mut lease = world.acquire("", 0);
     _ = (lease.renew(), lease.watch(), lease.release());
     _ = (world.leases.revoke(0, TERM).wait(), world.leases.ends());
+    _ = world.holder("").permit(0, 1).wait();
     _ = Leases::<u64>::from(LeaseTable::new());
-    _ = LeaseTable::<std::sync::Arc<str>>::new();
+    _ = KeyedLock::<u64>::new().lock(0).wait();
+    let sessions = Sessions::<u64, u64>::new();
+    _ = sessions.try_insert(0, 0, TERM).map(|token| sessions.remove(&0, token));
     _ = erased::on_clock(world.clock.clone()).build().map(Leases::from);
 }
