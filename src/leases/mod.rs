@@ -23,6 +23,7 @@ mod report;
 mod state;
 mod table;
 
+pub(crate) use api::acquire_all::yield_once;
 pub(crate) use api::keyed_lock::LockLease;
 pub(crate) use common::shutdown::{Listener, Phase};
 pub(crate) use fast_path::acquire::STOPPED_AT;

@@ -285,7 +285,7 @@ pub(in crate::leases) fn send<K: Key>(
 }
 
 /// Lets other tasks run: it is ready at the second poll, for which it wakes its task.
-pub(in crate::leases) async fn yield_once() {
+pub(crate) async fn yield_once() {
     let mut has_yielded = false;
     poll_fn(|cx| {
         if mem::replace(&mut has_yielded, true) {

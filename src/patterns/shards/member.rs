@@ -13,7 +13,7 @@ use super::error::MemberError;
 use super::group::{Group, Seat};
 use super::inbox::{Inbox, Next, Waiting};
 use super::membership::{Identity, Membership};
-use crate::leases::{Acquire, AcquireError, Ended, Holder, Lease, Reply};
+use crate::leases::{Acquire, AcquireError, Ended, Holder, Lease, Reply, yield_once};
 use crate::patterns::lifo;
 use crate::sync::Mutex;
 use crate::sync::receive::{self, RecvTimeoutError};
@@ -203,7 +203,7 @@ impl Member {
         // A shard whose work fails at once is always ready again. Its loop must not starve the thread's other tasks.
         if self.receiver.returned >= YIELD_AFTER {
             self.receiver.returned = 0;
-            yield_now().await;
+            yield_once().await;
         }
         let (shard, has_woken) = {
             let mut next = pin!(self.next_shard());
@@ -216,7 +216,7 @@ impl Member {
         // Joining and leaving wake other members, and asking for a shard wakes its worker. They must run even if the caller
         // blocks next. A cancellation here releases the shard, so the next call returns it without a yield.
         if has_woken && !mem::replace(&mut self.is_yielding, true) {
-            yield_now().await;
+            yield_once().await;
         }
         self.is_yielding = false;
         shard
@@ -324,18 +324,6 @@ impl Drop for Receiving<'_> {
     fn drop(&mut self) {
         self.0.forget_task();
     }
-}
-
-async fn yield_now() {
-    let mut has_yielded = false;
-    poll_fn(|cx| {
-        if mem::replace(&mut has_yielded, true) {
-            return Poll::Ready(());
-        }
-        cx.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
 }
 
 impl Drop for Member {
