@@ -8,7 +8,7 @@ use core::ptr;
 use core::time::Duration;
 
 use super::ended::Ended;
-use super::wait::Wait;
+use super::wait::Waiting;
 use super::watch::Watch;
 use crate::id::Token;
 use crate::key::Key;
@@ -146,8 +146,8 @@ impl<K: Key> Lease<K> {
     /// one term, in which to handle the event.
     ///
     /// Once the task is woken, it has a term to poll this future again, or loses the lease. To find a blocked runtime, the
-    /// task is also woken about once per term while a request is queued for the key. See [idle
-    /// leases](crate::docs::holding#idle-leases).
+    /// task is also woken about once per term while a request is queued for the key, unless it polls this future at least
+    /// every half term. So a backlog of tasks can cost a lease: see [idle leases](crate::docs::holding#idle-leases).
     ///
     /// There is no time limit, so use this to wait for a message or another lease, not to run work.
     ///
@@ -185,15 +185,14 @@ impl<K: Key> Lease<K> {
     // An `async fn` would store the event twice.
     pub fn renew_until<F: Future>(
         &mut self,
-        mut event: F,
+        event: F,
     ) -> impl Future<Output = Result<F::Output, Lost>> {
-        let tenure = self.tenure();
+        let mut waiting = Waiting::new(self.tenure(), event);
         async move {
             // SAFETY: a captured variable that is only borrowed stays in the block's future, which is pinned, until its drop.
-            let mut event = unsafe { Pin::new_unchecked(&mut event) };
-            tenure.renew()?;
-            let mut wait = Wait::new(tenure);
-            poll_fn(|cx| wait.poll(event.as_mut(), cx.waker())).await
+            let mut waiting = unsafe { Pin::new_unchecked(&mut waiting) };
+            waiting.renew()?;
+            poll_fn(|cx| waiting.as_mut().poll(cx.waker())).await
         }
     }
 

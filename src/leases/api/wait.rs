@@ -3,6 +3,7 @@
 use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 
+use crate::id::Token;
 use crate::idle::{Phase, Relay, Subject};
 use crate::key::Key;
 use crate::leases::common::error::Lost;
@@ -10,8 +11,39 @@ use crate::leases::state::Tenure;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 
+/// An event and its wait.
+///
+/// The event is dropped first. If it still had the relay as its waker, the end of the wait would have to keep the task's.
+pub(super) struct Waiting<'a, K: Key, F> {
+    event: F,
+    wait: Wait<'a, K>,
+}
+
+impl<'a, K: Key, F: Future> Waiting<'a, K, F> {
+    /// Returns a wait for an event. The caller has borrowed the lease mutably.
+    #[inline(always)]
+    pub(super) fn new(tenure: &'a Tenure<K>, event: F) -> Self {
+        Self { event, wait: Wait { tenure, has_begun: false, timed: None } }
+    }
+
+    /// Renews the lease. The caller does this just before the first poll.
+    #[inline(always)]
+    pub(super) fn renew(&self) -> Result<Token, Lost> {
+        self.wait.tenure.renew()
+    }
+
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(super) fn poll(self: Pin<&mut Self>, task: &Waker) -> Poll<Result<F::Output, Lost>> {
+        // SAFETY: nothing is moved out.
+        let this = unsafe { self.get_unchecked_mut() };
+        // SAFETY: the event is pinned with this struct, which has no destructor of its own.
+        let event = unsafe { Pin::new_unchecked(&mut this.event) };
+        this.wait.poll(event, task)
+    }
+}
+
 /// Keeps a lease while its task waits for an event. When this is dropped, the work has one more term.
-pub(super) struct Wait<'a, K: Key> {
+struct Wait<'a, K: Key> {
     tenure: &'a Tenure<K>,
     /// Whether the event has been pending.
     has_begun: bool,
@@ -27,16 +59,10 @@ struct Timed {
     waker_index: Option<usize>,
 }
 
-impl<'a, K: Key> Wait<'a, K> {
-    /// Returns a wait. The caller has borrowed the lease mutably, and has just renewed it.
-    #[inline(always)]
-    pub(super) fn new(tenure: &'a Tenure<K>) -> Self {
-        Self { tenure, has_begun: false, timed: None }
-    }
-
+impl<K: Key> Wait<'_, K> {
     /// Polls the event once, unless the lease is lost. So a lost lease consumes no message.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(super) fn poll<F: Future>(
+    fn poll<F: Future>(
         &mut self,
         event: Pin<&mut F>,
         task: &Waker,
