@@ -3,8 +3,11 @@
 //! The overdue probes of a thread are numbered. While earlier ones are being answered, the executor is working towards the
 //! later ones, so their strikes start over. Each earlier probe is answered once, which bounds that.
 //!
-//! A queued task may also end without a poll, as its lease has lapsed meanwhile. That counts as an answer, unless a later
-//! scout has *overtaken* its probe. Then the task was hung and not queued, and its end says nothing about the queue.
+//! A task answers by dropping its [`Ticket`], when it polls or ends its wait. The sweeper might find that answer only a third
+//! of the task's term later, and would then take it for progress of an executor that has blocked meanwhile.
+//!
+//! An answer does not count if a later scout has *overtaken* its probe. That task was hung and not queued, so its answer says
+//! nothing about the queue.
 
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::{AtomicU64, Ordering};
@@ -13,37 +16,43 @@ use crate::sync::std_atomic::{AtomicU64, Ordering};
 pub(super) struct Backlog {
     /// The number of the latest overdue probe. The first is 1.
     issued: AtomicU64,
-    /// The number of the probe that was last found answered.
+    /// The number of the probe that was answered last.
     answered: AtomicU64,
     /// The number of the latest probe that a scout has overtaken.
     overtaken: AtomicU64,
 }
 
-/// One overdue probe. Unless it is [answered](Self::answer), it is dropped with its relay.
+/// The task's side of an overdue probe. Dropping it answers the probe.
 pub(super) struct Ticket {
     backlog: Arc<Backlog>,
     number: u64,
-    /// [`Backlog::answered`] at the last strike.
+}
+
+/// The sweeper's side of a probe: its position in the backlog.
+pub(super) struct Position {
+    backlog: Arc<Backlog>,
+    /// The number of the latest probe before it.
+    behind: u64,
+    /// [`Backlog::answered`] at the last check.
     seen: u64,
 }
 
 impl Backlog {
-    pub(super) fn issue(self: &Arc<Self>) -> Ticket {
+    /// Adds an overdue probe.
+    pub(super) fn issue(self: &Arc<Self>) -> (Ticket, Position) {
         // Relaxed: it publishes nothing.
-        let number = self.issued.fetch_add(1, Ordering::Relaxed) + 1;
-        Ticket { backlog: self.clone(), number, seen: self.answered() }
+        let behind = self.issued.fetch_add(1, Ordering::Relaxed);
+        (Ticket { backlog: self.clone(), number: behind + 1 }, self.position_behind(behind))
     }
 
-    /// Returns the number of the latest overdue probe.
-    pub(super) fn latest(&self) -> u64 {
+    /// Returns the position of a task that is woken now.
+    pub(super) fn end(self: &Arc<Self>) -> Position {
         // Relaxed: it publishes nothing.
-        self.issued.load(Ordering::Relaxed)
+        self.position_behind(self.issued.load(Ordering::Relaxed))
     }
 
-    /// Records that the executor has run a task that was woken after the probe with this number.
-    pub(super) fn overtake(&self, number: u64) {
-        // Relaxed: it publishes nothing.
-        self.overtaken.fetch_max(number, Ordering::Relaxed);
+    fn position_behind(self: &Arc<Self>, behind: u64) -> Position {
+        Position { backlog: self.clone(), behind, seen: self.answered() }
     }
 
     fn answered(&self) -> u64 {
@@ -52,18 +61,18 @@ impl Backlog {
     }
 }
 
-impl Ticket {
-    /// Records that the task has run.
-    pub(super) fn answer(&self) {
-        // Relaxed: it publishes nothing.
-        self.backlog.answered.store(self.number, Ordering::Relaxed);
-    }
-
-    /// Returns whether an earlier probe was answered since the last call. Strikes come in the order of the tickets, so
-    /// such an answer is the one that was found last.
+impl Position {
+    /// Returns whether an earlier probe was answered since the last call. A queue is answered in order, so only the last
+    /// answer is checked.
     pub(super) fn has_moved_up(&mut self) -> bool {
         let answered = self.backlog.answered();
-        core::mem::replace(&mut self.seen, answered) != answered && answered < self.number
+        core::mem::replace(&mut self.seen, answered) != answered && answered <= self.behind
+    }
+
+    /// Records that the executor has run this task, and so has passed over the earlier ones that have not answered.
+    pub(super) fn overtake(&self) {
+        // Relaxed: it publishes nothing.
+        self.backlog.overtaken.fetch_max(self.behind, Ordering::Relaxed);
     }
 }
 
@@ -71,7 +80,8 @@ impl Drop for Ticket {
     fn drop(&mut self) {
         // Relaxed: it publishes nothing.
         if self.number > self.backlog.overtaken.load(Ordering::Relaxed) {
-            self.answer();
+            // Relaxed: it publishes nothing.
+            self.backlog.answered.store(self.number, Ordering::Relaxed);
         }
     }
 }

@@ -17,6 +17,8 @@ const THREAD_SHIFT: u32 = 32;
 
 pub(super) struct Batch<T> {
     entries: Box<[T]>,
+    /// The kind of waker that their tasks have.
+    waker_kind: u64,
     progress: AtomicU64,
 }
 
@@ -52,8 +54,12 @@ impl Progress {
 }
 
 impl<T> Batch<T> {
-    pub(super) fn new(entries: Vec<T>) -> Self {
-        Self { entries: entries.into(), progress: AtomicU64::new(0) }
+    pub(super) fn new(entries: Vec<T>, waker_kind: u64) -> Self {
+        Self { entries: entries.into(), waker_kind, progress: AtomicU64::new(0) }
+    }
+
+    pub(super) fn waker_kind(&self) -> u64 {
+        self.waker_kind
     }
 
     pub(super) fn entries(&self) -> &[T] {

@@ -1,18 +1,21 @@
-//! Probes the wanted relays of one thread, at the pace of its executor. `docs/internals/idle.md` has the reasons.
+//! Probes the wanted relays of one executor, at its pace. `docs/internals/idle.md` has the reasons.
 //!
+//! 0. A relay waits among the [active](super::activity) ones until its task is quiet. Then it is a *member*, and due at once.
 //! 1. The sweeper marks the members that are due as probed, and wakes only one of them: the *scout*.
 //! 2. The scout becomes the pacer of the [batch](super::batch) of the others, and wakes them from the executor's own thread.
 //! 3. The sweeper *settles* the batch. A task that has answered is due again in a term, and the others get strikes.
 //! 4. If nothing happens for a while, the sweeper tries another scout, and doubles its patience.
 //! 5. After a whole term of silence, the executor counts as blocked, and the sweeper *floods* it: all members get strikes.
 //!
-//! A relay is in one place at a time: among the members, the scouts or the stranded, or in the batch.
+//! A relay is in one place at a time: among the active ones, the members, the scouts or the stranded, or in the batch.
 
-use super::backlog::Backlog;
+use super::activity::{Activity, ROUNDS_PER_TERM, active_time};
+use super::backlog::{Backlog, Position};
 use super::batch::Delivery;
-use super::members::{Member, Members};
-use super::relay::{PREFETCH_DISTANCE, Probes, Relay, prefetch_relay, with_relay};
-use super::word::Phase;
+use super::members::{ActiveMembers, Member, Members};
+use super::relay::{Executor, PREFETCH_DISTANCE, Probes, Relay, prefetch_relay, with_relay};
+use super::word::{Marked, Phase};
+use crate::sync::panics;
 use crate::sync::std_arc::{Arc, Weak};
 
 /// The most members that one turn of the sweeper marks, settles or floods.
@@ -30,22 +33,25 @@ const PROBES_PER_TERM_MIN: u64 = 4;
 const STRANDED_TERMS_MAX: u64 = 16;
 
 pub(super) struct Line {
-    thread: u32,
+    executor: Executor,
     /// The shortest term of any member so far, in ticks.
     term: u64,
+    active: ActiveMembers,
     members: Members,
     /// The probes that the sweeper has sent itself, and that are unanswered.
     scouts: Vec<Scout>,
     batch: Option<SentBatch>,
     stranded: Vec<Stranded>,
     backlog: Arc<Backlog>,
-    /// Members that have answered on another thread, for the caller to pass to that thread's line.
-    migrants: Vec<(u32, Member)>,
+    /// Relays whose tasks have run on another executor, for the caller to pass to that one's line.
+    migrants: Vec<(Executor, Arrival)>,
+    /// How many members have got strikes from the current flood, or from one that the caller has not reported yet.
+    flooded: Option<usize>,
     /// Whether the latest scout and its batch are still out. The next ones wait for that.
     is_expecting: bool,
     checked_at: u64,
-    /// The tick of the latest sign of life.
-    answered_at: Option<u64>,
+    /// The earliest tick at which the executor can have blocked.
+    alive_at: u64,
     /// For how long the executor has owed an answer, without any sign of life.
     silent_for: u64,
     /// The time since the latest scout or sign of life.
@@ -54,11 +60,20 @@ pub(super) struct Line {
     patience: u64,
 }
 
+/// A relay that comes to a line.
+pub(super) enum Arrival {
+    /// From the watchdog.
+    Active(Weak<Relay>),
+    /// Its task has just become quiet.
+    Quiet(Weak<Relay>),
+    /// Its task has answered a probe a term before it is due.
+    Answered(Member),
+}
+
 struct Scout {
     relay: Weak<Relay>,
     sent_at: u64,
-    /// The number of the latest overdue probe before it, in the [`Backlog`].
-    behind: u64,
+    position: Position,
     /// A later scout has answered, so this one is hung and not queued.
     is_overtaken: bool,
 }
@@ -81,8 +96,8 @@ struct Stranded {
 
 /// What has become of a probe.
 enum Reply {
-    /// The task has polled its wait, on this thread.
-    Answered(u32),
+    /// The task has polled its wait, on this executor.
+    Answered(Executor),
     /// The task has ended its wait.
     Finished,
     Pending,
@@ -91,50 +106,68 @@ enum Reply {
 }
 
 fn reply_of(relay: &Weak<Relay>) -> Reply {
-    let Some(state) = with_relay(relay, |relay| relay.word.load()) else { return Reply::Finished };
-    match state.phase() {
-        Phase::Waiting | Phase::Woken if state.is_probed() => Reply::Pending,
-        Phase::Waiting | Phase::Woken => Reply::Answered(state.thread()),
-        _ if state.is_probed() => Reply::Moot,
-        _ => Reply::Finished,
-    }
+    let reply = |relay: &Arc<Relay>| {
+        let state = relay.word.load();
+        match state.phase() {
+            Phase::Waiting | Phase::Woken if state.is_probed() => Reply::Pending,
+            Phase::Waiting | Phase::Woken => Reply::Answered(relay.executor()),
+            _ if state.is_probed() => Reply::Moot,
+            _ => Reply::Finished,
+        }
+    };
+    with_relay(relay, reply).unwrap_or(Reply::Finished)
 }
 
-/// Marks a member as probed and returns it, if its task waits and its lease is wanted. Otherwise it leaves the line.
-fn mark(member: Weak<Relay>) -> Option<Weak<Relay>> {
+/// Asks whether a member's lease is still wanted, and [marks](super::word::Word::mark) it.
+fn mark_relay(relay: &Arc<Relay>, activity: Activity) -> Marked {
     // Whatever the phase is now: a woken task may poll before the next step, and then does not ask for itself.
-    let is_wanted = |relay: &Arc<Relay>| {
+    let is_wanted = || {
         relay.word.load().is_always_wanted()
             || relay.subject().is_some_and(|subject| subject.is_wanted(relay))
     };
     // If the subject panics, the task is probed.
-    let is_wanted = with_relay(&member, is_wanted) != Some(false);
-    with_relay(&member, |relay| relay.word.probe_or_leave(is_wanted))?.then_some(member)
+    relay.word.mark(panics::catch(is_wanted) != Some(false), activity)
 }
 
 impl Line {
-    pub(super) fn new(thread: u32, backlog: Arc<Backlog>) -> Self {
+    pub(super) fn new(executor: Executor, backlog: Arc<Backlog>) -> Self {
         Self {
-            thread,
+            executor,
             term: u64::MAX,
+            active: ActiveMembers::default(),
             members: Members::default(),
             scouts: Vec::new(),
             batch: None,
             stranded: Vec::new(),
             backlog,
             migrants: Vec::new(),
+            flooded: None,
             is_expecting: false,
             checked_at: 0,
-            answered_at: None,
+            alive_at: 0,
             silent_for: 0,
             waited: 0,
             patience: 0,
         }
     }
 
-    pub(super) fn admit(&mut self, member: Member, term: u64) {
+    pub(super) fn admit(&mut self, arrival: Arrival, term: u64, now: u64) {
         self.term = self.term.min(term);
-        self.members.admit(member, self.checked_at);
+        let (alive_at, member) = match arrival {
+            Arrival::Active(relay) => {
+                return self.active.admit(Member { relay, due: self.next_round(now) });
+            }
+            Arrival::Quiet(relay) => {
+                let longest = active_time(self.term) + self.term / ROUNDS_PER_TERM;
+                (now.saturating_sub(longest), Member::due_now(relay))
+            }
+            Arrival::Answered(member) => (member.due.saturating_sub(self.term), member),
+        };
+        // A line without members had no reason to ask for a sign of life.
+        if self.members.len() == 0 && !self.is_owed_an_answer() {
+            self.alive_at = self.alive_at.max(alive_at);
+        }
+        self.members.admit(member, now);
     }
 
     pub(super) fn term(&self) -> u64 {
@@ -145,9 +178,17 @@ impl Line {
         self.checked_at
     }
 
-    /// Removes the members that belong to other lines, each with its thread.
-    pub(super) fn take_migrants(&mut self) -> Vec<(u32, Member)> {
+    /// Removes the relays that belong to other lines, each with its executor.
+    pub(super) fn take_migrants(&mut self) -> Vec<(Executor, Arrival)> {
         core::mem::take(&mut self.migrants)
+    }
+
+    /// Returns how many leases are at stake, once after each flood.
+    #[cfg(feature = "tracing")]
+    pub(super) fn take_flooded(&mut self) -> Option<usize> {
+        let has_ended = !self.is_blocked();
+        let flooded = self.flooded.take_if(|_| has_ended)?;
+        Some(flooded + self.scouts.len()).filter(|leases| *leases > 0)
     }
 
     /// Collects answers and sends probes. Returns the tick of the next check, or `None` if the line has nothing left.
@@ -161,17 +202,21 @@ impl Line {
         }
 
         // 2. Find what the executor has done since.
+        self.collect_progress();
         self.collect_scouts();
         self.collect_batch();
         self.collect_stranded(now);
+        self.collect_quiet();
 
         // 3. Send what is due.
         if self.is_blocked() {
             self.flood();
         } else if self.is_owed_an_answer() && self.waited >= self.patience {
             self.settle_batch();
-            if let Some(scout) = self.mark_another_scout().or_else(|| self.mark_first()) {
-                self.send(scout);
+            match self.mark_another_scout().or_else(|| self.mark_first()) {
+                Some(scout) => self.send(scout),
+                // Without a task that could answer, silence says nothing about the executor.
+                None => self.is_expecting = self.queued_scouts() + self.members.len() > 0,
             }
         } else if !self.is_expecting && (self.has_due_member() || self.is_quiet_for_too_long()) {
             if let Some(scout) = self.mark_first() {
@@ -179,7 +224,17 @@ impl Line {
             }
         }
         self.members.shrink();
-        self.next_check()
+        self.active.shrink();
+        match (self.next_check(), self.active.first_due()) {
+            (Some(check), Some(round)) => Some(check.min(round)),
+            (check, round) => check.or(round),
+        }
+    }
+
+    /// Returns the tick at which the active relays are checked next. They share it, so that they share a turn of the sweeper.
+    fn next_round(&self, now: u64) -> u64 {
+        let interval = (self.term / ROUNDS_PER_TERM).max(1);
+        (now - now % interval).saturating_add(interval)
     }
 
     fn is_owed_an_answer(&self) -> bool {
@@ -199,7 +254,9 @@ impl Line {
     /// Returns the time until a long line must probe its first member, even if that is early.
     fn quiet_time_left(&self) -> Option<u64> {
         let left = (self.term / PROBES_PER_TERM_MIN).saturating_sub(self.waited);
-        (self.members.len() > BATCH_MIN).then_some(left)
+        // The active relays count, as they all become members if the executor blocks.
+        let len = self.members.len() + self.active.len();
+        (self.members.len() > 0 && len > BATCH_MIN).then_some(left)
     }
 
     fn is_quiet_for_too_long(&self) -> bool {
@@ -227,17 +284,42 @@ impl Line {
 // ---- sending ----------------------------------------------------------------------------------------
 
 impl Line {
+    /// Marks a member as probed and returns it, if its task is quiet and its lease is wanted.
+    fn mark(&mut self, member: Weak<Relay>) -> Option<Weak<Relay>> {
+        match with_relay(&member, |relay| mark_relay(relay, relay.activity()))? {
+            Marked::Probed => return Some(member),
+            Marked::Deferred => self.defer(member),
+            Marked::Left => {}
+        }
+        None
+    }
+
+    fn defer(&mut self, relay: Weak<Relay>) {
+        self.active.push_back(Member { relay, due: self.next_round(self.checked_at) });
+    }
+
+    /// Removes the first member, and [marks](Self::mark) it.
+    fn mark_front(&mut self) -> Option<Weak<Relay>> {
+        let member = self.members.pop_front()?;
+        self.mark(member)
+    }
+
     fn mark_first(&mut self) -> Option<Weak<Relay>> {
-        core::iter::from_fn(|| self.members.pop_front()).take(BATCH_MAX).find_map(mark)
+        (0..self.members.len().min(BATCH_MAX)).find_map(|_| self.mark_front())
     }
 
     /// Picks the scout after one that is late. The members next to that one may be hung too, for example if they share an
     /// executor that has stopped. So each attempt starts a third further from the end of the line, which has answered last.
+    ///
+    /// Returns `None` if no scout is late. Then only the pacer is, and the members that have waited longest come first.
     fn mark_another_scout(&mut self) -> Option<Weak<Relay>> {
         let len = self.members.len();
-        let skipped = self.queued_scouts().saturating_sub(1) * len / 3;
+        let skipped = self.queued_scouts().checked_sub(1)? * len / 3;
         let index = |attempt: usize| len - 1 - (skipped + attempt) % len;
-        (0..len.min(BATCH_MAX)).map(|attempt| self.members.take_at(index(attempt))).find_map(mark)
+        (0..len.min(BATCH_MAX)).find_map(|attempt| {
+            let member = self.members.take_at(index(attempt));
+            self.mark(member)
+        })
     }
 
     /// Returns how many scouts may still be in the executor's queue.
@@ -253,12 +335,12 @@ impl Line {
             if !self.has_due_member() {
                 break;
             }
-            others.extend(self.members.pop_front().and_then(mark));
+            others.extend(self.mark_front());
         }
         if others.len() < BATCH_MIN {
             others.into_iter().for_each(|relay| self.members.push_front(relay));
         } else {
-            let probes = Arc::new(Probes::new(others));
+            let probes = Arc::new(Probes::new(others, self.executor.waker_kind));
             with_relay(&scout, |pacer| {
                 drop(pacer.extras().batch.swap(Some(probes.clone())));
                 pacer.word.make_pacer();
@@ -275,10 +357,10 @@ impl Line {
         self.patience = (self.term / PATIENCE_PER_TERM) << doublings;
         self.waited = 0;
 
-        // 4. A short line has sent nothing for up to a term. If it has just grown, a whole term more would delay its flood
-        // for too long.
-        let quiet_for = self.answered_at.map_or(0, |at| self.checked_at.saturating_sub(at));
-        let head_start = quiet_for.min(self.term).saturating_sub(self.term / 2);
+        // 4. A line that was short, or whose tasks were active, has sent nothing for up to a term. A whole term more would
+        // delay its flood for too long.
+        let unchecked_for = self.checked_at.saturating_sub(self.alive_at);
+        let head_start = unchecked_for.min(self.term).saturating_sub(self.term / 2);
         if !self.is_owed_an_answer() {
             self.silent_for = head_start;
         }
@@ -286,7 +368,7 @@ impl Line {
         self.scouts.push(Scout {
             relay: scout,
             sent_at: self.checked_at,
-            behind: self.backlog.latest(),
+            position: self.backlog.end(),
             is_overtaken: false,
         });
     }
@@ -294,14 +376,18 @@ impl Line {
     /// Starts the strikes of the next members, which wake their tasks. Those may have another executor, or still get to run.
     fn flood(&mut self) {
         self.settle_batch();
+        let mut flooded = self.flooded.unwrap_or(0) + self.stranded.len();
         for stranded in core::mem::take(&mut self.stranded) {
             self.give_up_on(&stranded.relay);
         }
-        for _ in 0..BATCH_MAX {
-            if let Some(relay) = self.members.pop_front().and_then(mark) {
+        for _ in 0..self.members.len().min(BATCH_MAX) {
+            if let Some(relay) = self.mark_front() {
                 self.give_up_on(&relay);
+                flooded += 1;
             }
         }
+        self.flooded = cfg!(feature = "tracing").then_some(flooded);
+
         // Otherwise the next turn continues, unless an answer comes.
         self.is_expecting = self.members.len() > 0;
         if !self.is_expecting {
@@ -312,7 +398,9 @@ impl Line {
     /// Starts the strikes of a task, unless it has answered or has them already.
     fn start_strikes(&self, relay: &Arc<Relay>) {
         if relay.word.make_overdue() {
-            relay.extras().strikes.lock().ticket = Some(self.backlog.issue());
+            let (ticket, position) = self.backlog.issue();
+            drop(relay.extras().ticket.swap(Some(Arc::new(ticket))));
+            relay.extras().strikes.lock().position = Some(position);
             relay.visit();
         }
     }
@@ -331,10 +419,22 @@ impl Line {
 
 impl Line {
     fn note_sign_of_life(&mut self) {
-        self.answered_at = Some(self.checked_at);
+        self.alive_at = self.checked_at;
         self.silent_for = 0;
         self.waited = 0;
         self.is_expecting = self.batch.is_some();
+    }
+
+    /// Ends the silence if the executor is working towards the first queued scout, for example through an earlier flood.
+    /// Another flood would only queue behind that one.
+    fn collect_progress(&mut self) {
+        let queued = self.scouts.iter_mut().filter(|scout| !scout.is_overtaken);
+        for (index, scout) in queued.enumerate() {
+            // Each is asked, so that none reports old progress once it is the first.
+            if scout.position.has_moved_up() && index == 0 {
+                self.silent_for = 0;
+            }
+        }
     }
 
     fn collect_scouts(&mut self) {
@@ -344,37 +444,39 @@ impl Line {
                     with_relay(&scout.relay, |relay| self.start_strikes(relay));
                     self.scouts.push(scout);
                 }
-                Reply::Answered(thread) => {
-                    self.backlog.overtake(scout.behind);
-                    self.release_stranded(thread);
-                    self.take_back(scout, thread);
+                Reply::Answered(executor) => {
+                    scout.position.overtake();
+                    self.release_stranded(executor);
+                    self.take_back(scout, executor);
                 }
-                Reply::Finished => self.take_back(scout, self.thread),
+                Reply::Finished => self.take_back(scout, self.executor),
                 Reply::Moot => self.members.push_front(scout.relay),
             }
         }
     }
 
     /// Makes a scout whose task has run a member again.
-    fn take_back(&mut self, scout: Scout, thread: u32) {
+    fn take_back(&mut self, scout: Scout, executor: Executor) {
         self.note_sign_of_life();
         for earlier in &mut self.scouts {
             earlier.is_overtaken = true;
         }
-        if self.batch.is_some() && self.has_due_member() {
+        if self.batch.is_some() && self.has_due_member() && self.is_own_kind(executor) {
             // It is known to run, so it takes the next batch too.
             self.members.push_front(scout.relay);
         } else {
-            self.requeue(scout.relay, thread, scout.sent_at);
+            self.requeue(scout.relay, executor, scout.sent_at);
         }
     }
 
     fn collect_batch(&mut self) {
         let Some(batch) = &mut self.batch else { return };
         let progress = batch.probes.progress();
-        if progress.turns > batch.turns_seen {
+        // A pacer that has ended its wait takes no more turns, so the rest of its batch needs another at once.
+        let has_ended = matches!(reply_of(&batch.pacer), Reply::Finished);
+        if progress.turns > batch.turns_seen || has_ended {
             batch.turns_seen = progress.turns;
-            if batch.probes.is_done(progress) {
+            if batch.probes.is_done(progress) || has_ended {
                 self.settle_batch();
             }
             self.note_sign_of_life();
@@ -395,8 +497,8 @@ impl Line {
                 prefetch_relay(later);
             }
             match (reply_of(relay), progress.delivery(index)) {
-                (Reply::Answered(thread), _) => answered.push((relay.clone(), thread)),
-                (Reply::Finished | Reply::Moot, _) => answered.push((relay.clone(), self.thread)),
+                (Reply::Answered(executor), _) => answered.push((relay.clone(), executor)),
+                (Reply::Finished | Reply::Moot, _) => answered.push((relay.clone(), self.executor)),
                 (Reply::Pending, Delivery::Confirmed) => self.give_up_on(relay),
                 (Reply::Pending, Delivery::Unconfirmed) => self.stranded.push(Stranded {
                     relay: relay.clone(),
@@ -410,8 +512,8 @@ impl Line {
         while let Some(relay) = unsent.pop() {
             self.members.push_front(relay);
         }
-        for (relay, thread) in answered {
-            self.requeue(relay, thread, sent_at);
+        for (relay, executor) in answered {
+            self.requeue(relay, executor, sent_at);
         }
     }
 
@@ -423,15 +525,40 @@ impl Line {
                     self.stranded.push(stranded);
                 }
                 Reply::Pending => self.give_up_on(&stranded.relay),
-                _ => self.requeue(stranded.relay, self.thread, stranded.since),
+                _ => self.requeue(stranded.relay, self.executor, stranded.since),
+            }
+        }
+    }
+
+    /// Checks the active relays whose round has come, and makes those members whose tasks have become quiet.
+    fn collect_quiet(&mut self) {
+        let now = self.checked_at;
+        for _ in 0..BATCH_MAX {
+            let Some(member) = self.active.pop_due(now) else { break };
+            let Some((activity, executor)) =
+                with_relay(&member, |it| (it.activity(), it.executor()))
+            else {
+                continue;
+            };
+            match activity {
+                // Marking defers it again, unless its lease is no longer wanted.
+                Activity::Active => {
+                    if let Some(relay) = self.mark(member) {
+                        self.admit(Arrival::Quiet(relay), self.term, now);
+                    }
+                }
+                Activity::Quiet if executor == self.executor => {
+                    self.admit(Arrival::Quiet(member), self.term, now)
+                }
+                Activity::Quiet => self.migrants.push((executor, Arrival::Quiet(member))),
             }
         }
     }
 
     /// Starts the strikes of the probes that were stranded on a thread, which has run a scout since.
-    fn release_stranded(&mut self, thread: u32) {
+    fn release_stranded(&mut self, executor: Executor) {
         for stranded in core::mem::take(&mut self.stranded) {
-            if stranded.thread == thread {
+            if stranded.thread == executor.thread && self.is_own_kind(executor) {
                 self.give_up_on(&stranded.relay);
             } else {
                 self.stranded.push(stranded);
@@ -439,14 +566,20 @@ impl Line {
         }
     }
 
-    /// Makes a relay due a term after its probe, in the line of the thread on which it has answered.
-    fn requeue(&mut self, relay: Weak<Relay>, thread: u32, probed_at: u64) {
+    /// Makes a relay due a term after its probe, in the line of the executor on which it has answered.
+    fn requeue(&mut self, relay: Weak<Relay>, executor: Executor, probed_at: u64) {
         let member = Member { relay, due: probed_at.saturating_add(self.term) };
         // While a probe is stranded, the others stay as witnesses that the executor is not blocked.
-        if thread == self.thread || !self.stranded.is_empty() {
+        let is_witness = !self.stranded.is_empty() && self.is_own_kind(executor);
+        if executor == self.executor || is_witness {
             self.members.push_back(member);
         } else {
-            self.migrants.push((thread, member));
+            self.migrants.push((executor, Arrival::Answered(member)));
         }
+    }
+
+    /// Returns whether an executor may be another worker of this line's runtime.
+    fn is_own_kind(&self, executor: Executor) -> bool {
+        executor.waker_kind == self.executor.waker_kind
     }
 }

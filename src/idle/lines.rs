@@ -6,9 +6,10 @@ use core::time::Duration;
 use std::collections::HashMap;
 
 use super::backlog::Backlog;
-use super::line::Line;
-use super::members::Member;
-use super::relay::Relay;
+use super::line::{Arrival, Line};
+use super::relay::{Executor, Relay};
+#[cfg(feature = "tracing")]
+use super::warning::{Flood, FloodWarnings};
 use crate::clock::StdClock;
 use crate::collections::shrink::Shrink;
 use crate::sync::std_arc::{Arc, Weak};
@@ -25,11 +26,13 @@ pub(super) struct Lines {
     slots: Lock<HashMap<LineId, Slot>>,
     /// By the number of the thread. Those are reused, which bounds this.
     backlogs: Mutex<HashMap<u32, Weak<Backlog>>>,
+    #[cfg(feature = "tracing")]
+    warnings: FloodWarnings,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct LineId {
-    thread: u32,
+    executor: Executor,
     /// Terms within a factor of two share a line, so that jittered TTLs do not each get a scout.
     term_log: u32,
 }
@@ -38,7 +41,7 @@ struct Slot {
     /// `None` during a check.
     line: Option<Line>,
     /// The members that the next check admits, each with its term.
-    arrivals: Vec<(Member, u64)>,
+    arrivals: Vec<(Arrival, u64)>,
     timer: Timer,
 }
 
@@ -46,7 +49,13 @@ impl Lines {
     /// Returns the lines for relays whose terms pass on a timebase.
     pub(super) fn for_clock(time: &Arc<dyn Timebase>) -> Arc<Self> {
         let new = |time| {
-            Arc::new(Self { time, slots: Lock::new(HashMap::new()), backlogs: Mutex::default() })
+            Arc::new(Self {
+                time,
+                slots: Lock::new(HashMap::new()),
+                backlogs: Mutex::default(),
+                #[cfg(feature = "tracing")]
+                warnings: FloodWarnings::default(),
+            })
         };
         if !time.driver().is_system_time_on_shared_thread() {
             return new(time.clone());
@@ -75,21 +84,21 @@ impl Lines {
         })
     }
 
-    /// Adds a relay, whose first probe is due at once.
-    pub(super) fn join(self: &Arc<Self>, relay: &Arc<Relay>, thread: u32, term: Duration) {
+    /// Adds a relay whose task counts as active.
+    pub(super) fn join(self: &Arc<Self>, relay: &Arc<Relay>, term: Duration) {
         let term = self.time.rate().ticks_floor(term).max(1);
-        self.add(thread, Member::due_now(Arc::downgrade(relay)), term);
+        self.add(relay.executor(), Arrival::Active(Arc::downgrade(relay)), term);
     }
 
-    fn add(self: &Arc<Self>, thread: u32, member: Member, term: u64) {
-        let id = LineId { thread, term_log: term.ilog2() };
+    fn add(self: &Arc<Self>, executor: Executor, arrival: Arrival, term: u64) {
+        let id = LineId { executor, term_log: term.ilog2() };
         let mut slots = self.slots.lock();
         let slot = slots.entry(id).or_insert_with(|| Slot {
-            line: Some(Line::new(thread, self.backlog_of(thread))),
+            line: Some(Line::new(executor, self.backlog_of(executor.thread))),
             arrivals: Vec::new(),
             timer: Timer::default(),
         });
-        slot.arrivals.push((member, term));
+        slot.arrivals.push((arrival, term));
         self.check_at(id, slot, 0);
     }
 
@@ -108,13 +117,19 @@ impl Lines {
         drop(slots);
 
         // 2. Check it.
-        for (member, term) in arrivals {
-            line.admit(member, term);
+        let now = panics::catch(|| self.time.now()).unwrap_or(line.checked_at());
+        for (arrival, term) in arrivals {
+            line.admit(arrival, term, now);
         }
-        let now = panics::catch(|| self.time.now());
-        let next = line.check(now.unwrap_or(line.checked_at()));
-        for (thread, member) in line.take_migrants() {
-            self.add(thread, member, line.term());
+        let next = line.check(now);
+        for (executor, arrival) in line.take_migrants() {
+            self.add(executor, arrival, line.term());
+        }
+        #[cfg(feature = "tracing")]
+        if let Some(leases) = line.take_flooded() {
+            let flood =
+                Flood { thread: id.executor.thread, leases, term: line.term(), ended_at: now };
+            self.warnings.emit(&flood, self.time.rate());
         }
 
         // 3. Put it back, unless it has nothing left.

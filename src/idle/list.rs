@@ -17,6 +17,8 @@ const NO_ROUND: u64 = u32::MAX as u64;
 
 /// What a list passes its entries to.
 pub(super) trait Visitor<T>: Send + Sync {
+    /// Returns the current tick.
+    fn now(&self) -> u64;
     /// Makes the sweeper wake a waker after so many ticks.
     fn wake_after(&self, ticks: u64, waker: Waker);
     fn visit(&self, entry: &Arc<T>);
@@ -27,7 +29,7 @@ pub(super) trait Listed: Linked + Send + Sync + 'static {
     /// Returns within how many ticks it must be visited.
     fn patience(&self) -> u64;
     /// Records that it has left the list. Returns whether it still needs its visit.
-    fn unlist(&self) -> bool;
+    fn unlist(self: &Arc<Self>) -> bool;
 }
 
 /// Its entries own it, and may outlive their leases. So it is small, and owns no visitor.

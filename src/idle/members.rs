@@ -1,6 +1,7 @@
 //! The relays of a line, in the order of their next probes.
 //!
-//! The member that has been due for the longest time comes first. So none starves if the executor does not keep up.
+//! The relays of active tasks get no probes, and are in a queue of their own. Among the others, the member that has been due
+//! for the longest time comes first. So none starves if the executor does not keep up.
 
 use std::collections::VecDeque;
 
@@ -13,7 +14,7 @@ const CHECKS_PER_ARRIVAL: usize = 3;
 
 pub(super) struct Member {
     pub(super) relay: Weak<Relay>,
-    /// The tick of its next probe.
+    /// The tick of its next probe or check.
     pub(super) due: u64,
 }
 
@@ -23,7 +24,43 @@ impl Member {
     }
 }
 
-/// Two FIFO queues, which are merged by their due ticks.
+/// The members whose tasks are [active](super::activity), in the order of their next checks.
+#[derive(Default)]
+pub(super) struct ActiveMembers(Queue);
+
+impl ActiveMembers {
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Returns the tick of the first check.
+    pub(super) fn first_due(&self) -> Option<u64> {
+        self.0.first_due()
+    }
+
+    /// Adds a relay that is new to the line.
+    pub(super) fn admit(&mut self, member: Member) {
+        self.0.prune();
+        self.push_back(member);
+    }
+
+    pub(super) fn push_back(&mut self, member: Member) {
+        self.0.after_cursor.push_back(member);
+    }
+
+    /// Removes the first member if its check is due.
+    pub(super) fn pop_due(&mut self, now: u64) -> Option<Weak<Relay>> {
+        self.first_due().filter(|due| *due <= now)?;
+        self.0.pop_front()
+    }
+
+    /// Frees the memory of a burst.
+    pub(super) fn shrink(&mut self) {
+        self.0.shrink();
+    }
+}
+
+/// The members whose tasks are quiet: two FIFO queues, which are merged by their due ticks.
 #[derive(Default)]
 pub(super) struct Members {
     /// Those that were due when they came.
@@ -87,10 +124,8 @@ impl Members {
 
     /// Frees the memory of a burst.
     pub(super) fn shrink(&mut self) {
-        for queue in [&mut self.immediate, &mut self.periodic] {
-            queue.before_cursor.shrink_if_sparse();
-            queue.after_cursor.shrink_if_sparse();
-        }
+        self.immediate.shrink();
+        self.periodic.shrink();
     }
 }
 
@@ -132,6 +167,11 @@ impl Queue {
             prefetch_relay(&later.relay);
         }
         part.pop_front().map(|member| member.relay)
+    }
+
+    fn shrink(&mut self) {
+        self.before_cursor.shrink_if_sparse();
+        self.after_cursor.shrink_if_sparse();
     }
 
     fn at(&mut self, index: usize) -> &mut Member {

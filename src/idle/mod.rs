@@ -7,14 +7,17 @@
 //! | [`mode`] | decides how leases are kept idle | |
 //! | [`word`] | the state of a wait, and its transitions | |
 //! | [`relay`] | the waker between an event and its task | the task and the event's sender |
+//! | [`activity`] | exempts a task that polls by itself from probes | the task and the sweeper |
 //! | [`list`] | passes relays to the sweeper without a lock | any thread |
 //! | [`watchdog`] | visits relays, and counts the strikes of woken tasks | the sweeper |
-//! | [`lines`] | sorts wanted relays by their thread and term | the sweeper |
-//! | [`line`](mod@line) | **probes** the relays of one thread, at its executor's pace | the sweeper |
+//! | [`lines`] | sorts wanted relays by their executor and term | the sweeper |
+//! | [`line`](mod@line) | **probes** the relays of one executor, at its pace | the sweeper |
 //! | [`members`] | the order in which a line probes | the sweeper |
 //! | [`batch`] | the probes that one task passes on | that task |
-//! | [`backlog`] | tells a probe that is queued from one that is ignored | the sweeper |
+//! | [`backlog`] | tells a probe that is queued from one that is ignored | the task and the sweeper |
+//! | `warning` | tells `tracing` of a flood | the sweeper |
 
+mod activity;
 mod backlog;
 mod batch;
 mod line;
@@ -23,6 +26,8 @@ mod list;
 mod members;
 mod mode;
 mod relay;
+#[cfg(feature = "tracing")]
+mod warning;
 mod watchdog;
 mod word;
 

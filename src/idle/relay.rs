@@ -7,18 +7,20 @@ use core::mem::{ManuallyDrop, offset_of};
 use core::task::Waker;
 use std::task::Wake;
 
-use super::backlog::Ticket;
+use super::activity::{ActiveUntil, Activity};
+use super::backlog::{Position, Ticket};
 use super::batch::Batch;
 use super::list::{List, Listed};
-use super::word::{Phase, Woke, Word};
+use super::word::{Phase, State, Woke, Word};
 use crate::mem::prefetch::prefetch_for_write;
 use crate::sync::arc_links::{Link, Linked, SwapArc};
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::std_atomic::{AtomicU64, Ordering};
 use crate::sync::wake::wake_all;
 use crate::sync::waker_cell::WakerCell;
 use crate::sync::{IS_MODEL, Lock, panics, thread_number};
-use crate::timers::Timer;
+use crate::timers::{Timebase, Timer};
 
 /// What a wait keeps alive. No method may wait for the task.
 pub(crate) trait Subject: Send + Sync {
@@ -38,6 +40,20 @@ pub(crate) trait Subject: Send + Sync {
 /// The probes that a pacer passes on.
 pub(super) type Probes = Batch<Weak<Relay>>;
 
+/// The executor that has polled a wait last, as far as a relay can tell.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Executor {
+    pub(super) thread: u32,
+    /// Tells a `block_on` inside a task from the executor around it, which it blocks.
+    pub(super) waker_kind: u64,
+}
+
+/// Returns the address of a waker's vtable, which differs between kinds of executors.
+#[inline(always)]
+fn kind_of(waker: &Waker) -> u64 {
+    core::ptr::from_ref(waker.vtable()).addr() as u64
+}
+
 /// The waker of a task's event. Its *owner* is the one wait that uses it at a time.
 ///
 /// The field order keeps what a probe uses beside the reference counts.
@@ -45,6 +61,9 @@ pub(super) type Probes = Batch<Weak<Relay>>;
 pub(crate) struct Relay {
     pub(super) word: Word,
     task: WakerCell,
+    /// The [kind](kind_of) of the last waker in `task`.
+    waker_kind: AtomicU64,
+    active_until: ActiveUntil,
     list: Arc<List<Self>>,
     link: Link<Self>,
     extras: OnceBox<Extras>,
@@ -59,6 +78,8 @@ pub(crate) struct Relay {
 pub(super) struct Extras {
     /// Only the sweeper locks this.
     pub(super) strikes: Lock<Strikes>,
+    /// Set while a probe is overdue.
+    pub(super) ticket: SwapArc<Ticket>,
     pub(super) batch: SwapArc<Probes>,
 }
 
@@ -67,7 +88,7 @@ pub(super) struct Strikes {
     /// For the next one.
     pub(super) timer: Timer,
     /// Set if they are for an overdue probe.
-    pub(super) ticket: Option<Ticket>,
+    pub(super) position: Option<Position>,
 }
 
 /// Returns the number of the calling thread.
@@ -91,8 +112,18 @@ impl Relay {
         subject: Weak<dyn Subject>,
         tag: u64,
     ) -> Arc<Self> {
-        let (task, link, extras) = Default::default();
-        Arc::new(Self { word, task, list, link, extras, term, subject, tag })
+        Arc::new(Self {
+            word,
+            task: WakerCell::default(),
+            waker_kind: AtomicU64::new(0),
+            active_until: ActiveUntil::default(),
+            list,
+            link: Link::default(),
+            extras: OnceBox::default(),
+            term,
+            subject,
+            tag,
+        })
     }
 
     #[inline]
@@ -107,24 +138,51 @@ impl Relay {
         poll(&ManuallyDrop::new(Waker::from(unsafe { core::ptr::read(self) })))
     }
 
-    /// Begins or resumes a wait, and returns the former phase.
+    /// Begins or resumes a wait, and returns the former phase. `time` returns the clock of the lease.
     #[inline]
-    pub(crate) fn wait(self: &Arc<Self>) -> Phase {
+    pub(crate) fn wait<'a>(self: &Arc<Self>, time: impl FnOnce() -> &'a dyn Timebase) -> Phase {
         let former = self.word.wait(this_thread());
-        if former.must_rejoin() {
-            self.want();
+        if former.has_probes() {
+            self.report_poll(former, time());
         }
         former.phase()
     }
 
     /// Like [`wait`](Self::wait), but only if the task is still [waiting](Phase::Waiting). Returns whether it is.
     #[inline]
-    pub(crate) fn wait_again(self: &Arc<Self>) -> bool {
+    pub(crate) fn wait_again(self: &Arc<Self>, time: &dyn Timebase) -> bool {
         let Some(former) = self.word.wait_again(this_thread()) else { return false };
-        if former.must_rejoin() {
-            self.want();
+        if former.has_probes() {
+            self.report_poll(former, time);
         }
         true
+    }
+
+    /// Tells the sweeper of a poll that has found the `former` state.
+    #[inline(never)]
+    fn report_poll(self: &Arc<Self>, former: State, time: &dyn Timebase) {
+        if former.is_probed() {
+            self.return_ticket();
+        }
+        if former.must_rejoin() {
+            self.want();
+        } else if former.is_own_poll_in_line() {
+            // The callers are in the middle of their own steps. If the clock panics, the task is probed.
+            panics::catch(|| self.make_active(time.now()));
+        }
+    }
+
+    /// Tells the backlog that the task has answered its probe, if that was overdue.
+    #[inline(never)]
+    pub(super) fn return_ticket(&self) {
+        if let Some(extras) = self.extras.get() {
+            drop(extras.ticket.swap(None));
+        }
+    }
+
+    /// Exempts the task from probes for half a term.
+    pub(super) fn make_active(&self, now: u64) {
+        self.active_until.extend(now, self.term);
     }
 
     /// Stores the task's waker after its event was pending. Wakes it if the event has come meanwhile.
@@ -139,6 +197,8 @@ impl Relay {
             // A thread is paused while it takes the former waker. Yield instead of waiting for it.
             return task.wake_by_ref();
         }
+        // Relaxed: the word publishes it.
+        self.waker_kind.store(kind_of(task), Ordering::Relaxed);
         let former = self.word.park();
         if former.phase() != Phase::Waiting {
             self.wake_task();
@@ -156,6 +216,10 @@ impl Relay {
     fn pace(&self, task: &Waker) {
         let slot = &self.extras().batch;
         let Some(batch) = slot.swap(None) else { return };
+        if batch.waker_kind() != kind_of(task) {
+            // The task has entered a `block_on` since its probe, so this thread would not run the tasks that it wakes.
+            return;
+        }
         while let Some(slice) = batch.take_turn(this_thread()) {
             prefetch_tasks(slice);
             // Tasks that have polled since the batch began need no wake-up.
@@ -173,6 +237,9 @@ impl Relay {
     #[inline(always)]
     pub(crate) fn finish(self: &Arc<Self>) -> Phase {
         let former = self.word.finish();
+        if former.is_probed() {
+            self.return_ticket();
+        }
         // An event may keep its waker, and must then wake the task. A hand-written `poll` relies on that.
         if Arc::strong_count(self) == 1 {
             drop(self.task.take());
@@ -185,7 +252,7 @@ impl Relay {
         drop(self.task.take());
     }
 
-    /// Has the task probed once, and then about once per term for as long as the subject says that it is wanted.
+    /// Has the task probed once it is quiet, and then about once per term for as long as the subject says that it is wanted.
     pub(crate) fn want(self: &Arc<Self>) {
         if self.word.want() {
             self.list();
@@ -235,8 +302,23 @@ impl Relay {
     }
 
     pub(super) fn extras(&self) -> &Extras {
-        let new = || Extras { strikes: Lock::new(Strikes::default()), batch: SwapArc::default() };
+        let new = || Extras {
+            strikes: Lock::new(Strikes::default()),
+            ticket: SwapArc::default(),
+            batch: SwapArc::default(),
+        };
         self.extras.get_or_init(new)
+    }
+
+    pub(super) fn executor(&self) -> Executor {
+        // Relaxed: a relay in the wrong line moves with its next answer, and `pace` compares the kinds again.
+        let waker_kind = self.waker_kind.load(Ordering::Relaxed);
+        Executor { thread: self.word.load().thread(), waker_kind }
+    }
+
+    pub(super) fn activity(&self) -> Activity {
+        // Without its leases, the relay has no clock, and must not stay active.
+        self.active_until.activity(|| self.list.visitor().map_or(u64::MAX, |it| it.now()))
     }
 
     /// Returns whether the relay may have strikes.
@@ -255,6 +337,23 @@ impl Relay {
             self.wake_task();
         }
         is_probed
+    }
+
+    /// Drops the waker that [`finish`](Self::finish) has kept because it took the list's reference for an event's.
+    ///
+    /// The caller has that reference. The only other one is the lease's, or the relay goes with its last wait anyway.
+    fn drop_unused_waker(self: &Arc<Self>, state: State) {
+        let has_no_event = || Arc::strong_count(self) == 2;
+        if !(state.is_between_waits() && has_no_event()) {
+            return;
+        }
+        let Some(task) = self.task.take() else { return };
+        if has_no_event() && self.word.synchronize().is_between_waits() {
+            panics::catch(|| drop(task));
+        } else {
+            // A new wait has begun, and may have found its waker still in place.
+            wake_all([task]);
+        }
     }
 
     /// Has the watchdog visit the relay now, on this thread.
@@ -309,7 +408,9 @@ impl Listed for Relay {
         self.term / 8
     }
 
-    fn unlist(&self) -> bool {
-        self.word.unlist().needs_visit()
+    fn unlist(self: &Arc<Self>) -> bool {
+        let former = self.word.unlist();
+        self.drop_unused_waker(former);
+        former.needs_visit()
     }
 }

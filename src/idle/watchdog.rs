@@ -6,6 +6,7 @@
 use core::task::Waker;
 use core::time::Duration;
 
+use super::backlog::Position;
 use super::lines::Lines;
 use super::list::{List, Visitor};
 use super::relay::{Relay, Subject};
@@ -54,25 +55,21 @@ impl Watchdog {
         }
     }
 
-    fn now(&self) -> u64 {
-        panics::catch(|| self.time.now()).unwrap_or(0)
-    }
-
     /// Gives a woken task its next strike, or ends the strikes of one that has run.
     fn strike(&self, relay: &Arc<Relay>) {
         let now = self.now();
         let mut strikes = relay.extras().strikes.lock();
         let is_due = !strikes.timer.is_set() || strikes.timer.tick() <= now;
 
-        // 1. If the task has answered an overdue probe, its executor has moved on to the later ones.
-        if let Some(ticket) = strikes.ticket.take_if(|_| !relay.word.load().is_probed()) {
-            ticket.answer();
+        // 1. Forget an overdue probe that the task has answered. If that was just as it became overdue, its ticket is left.
+        if !relay.word.load().is_probed() && strikes.position.take().is_some() {
+            relay.return_ticket();
         }
 
         // 2. Count the strike. The word decides between the last one and a poll.
         let strike = if !is_due {
             Strike::FirstOnly
-        } else if strikes.ticket.as_mut().is_some_and(|it| it.has_moved_up()) {
+        } else if strikes.position.as_mut().is_some_and(Position::has_moved_up) {
             Strike::StartOver
         } else {
             Strike::Next
@@ -102,6 +99,10 @@ impl Watchdog {
 }
 
 impl Visitor<Relay> for Watchdog {
+    fn now(&self) -> u64 {
+        panics::catch(|| self.time.now()).unwrap_or(0)
+    }
+
     fn wake_after(&self, ticks: u64, waker: Waker) {
         // If the system refuses to start the thread, the next request for a lease reports that.
         let _ = self.time.is_swept() || self.time.clone().start_sweeper().is_ok();
@@ -112,9 +113,11 @@ impl Visitor<Relay> for Watchdog {
         if relay.phase() == Phase::Woken || relay.has_extras() {
             panics::catch(|| self.strike(relay));
         }
-        if let Some(thread) = relay.word.join_line() {
+        if relay.word.join_line() {
+            // Outside of a line a task does not record its polls, so it may have just run.
+            relay.make_active(self.now());
             let lines = self.lines.get_or_init(|| Lines::for_clock(&self.time));
-            lines.join(relay, thread, self.time.rate().duration_floor(relay.term));
+            lines.join(relay, self.time.rate().duration_floor(relay.term));
         }
     }
 }

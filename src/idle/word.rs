@@ -9,6 +9,7 @@
 //!
 //! From any phase, the task's [`wait`](Word::wait) leads to `Waiting`, and its [`finish`](Word::finish) to `Running`.
 
+use super::activity::Activity;
 use crate::sync::atomic::{AtomicU64, Ordering};
 
 const PHASE: u64 = 0b111;
@@ -30,6 +31,8 @@ const STOPS_RENEWALS: u64 = 1 << 9;
 const STRIKE: u64 = 1 << 10;
 /// A wait lapses at the visit that finds all three.
 const STRIKES: u64 = 3 * STRIKE;
+/// The sweeper has found [`WANTED`] while the task was active. A probe is owed unless the task polls again.
+const DEFERRED: u64 = 1 << 12;
 /// The upper half has the number of the thread that has polled the wait last.
 const THREAD_SHIFT: u32 = 32;
 
@@ -88,6 +91,7 @@ impl State {
         (self.0 >> THREAD_SHIFT) as u32
     }
 
+    #[inline(always)]
     pub(super) fn is_probed(self) -> bool {
         self.has(PROBED)
     }
@@ -103,13 +107,28 @@ impl State {
 
     /// Returns whether the task is to be probed whatever its subject says.
     fn is_probe_owed(self) -> bool {
-        self.has(WANTED | ALWAYS_WANTED | PROBED)
+        self.has(WANTED | ALWAYS_WANTED | PROBED | DEFERRED)
+    }
+
+    /// Returns whether a poll that has found this state must do more than change the word.
+    #[inline(always)]
+    pub(super) fn has_probes(self) -> bool {
+        self.has(ALWAYS_WANTED | IN_LINE | PROBED)
+    }
+
+    /// Returns whether a line must learn of a poll that has found this state, as neither a probe nor a batch has caused it.
+    pub(super) fn is_own_poll_in_line(self) -> bool {
+        self.0 & (IN_LINE | PROBED | PACER) == IN_LINE
     }
 
     /// Returns whether the task must ask for its probes when it waits.
-    #[inline(always)]
     pub(super) fn must_rejoin(self) -> bool {
         self.0 & (ALWAYS_WANTED | IN_LINE) == ALWAYS_WANTED
+    }
+
+    /// Returns whether this is the relay that a lease keeps for all its waits, and has none now.
+    pub(super) fn is_between_waits(self) -> bool {
+        self.phase() == Phase::Running && !self.has(ALWAYS_WANTED | STOPS_RENEWALS)
     }
 
     /// Returns whether a visit has anything to do.
@@ -145,7 +164,7 @@ impl State {
     /// Returns this state after a poll of the wait on a thread.
     #[inline(always)]
     fn polled_on(self, thread: u32) -> Self {
-        let waiting = self.entering(Phase::Waiting).without(PROBED);
+        let waiting = self.entering(Phase::Waiting).without(PROBED | DEFERRED);
         waiting.without(u64::MAX << THREAD_SHIFT).with(u64::from(thread) << THREAD_SHIFT)
     }
 }
@@ -173,6 +192,17 @@ pub(super) enum Struck {
     No,
     Yes,
     Lapsed,
+}
+
+/// What has become of a member of a line whose turn it was.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Marked {
+    /// The caller must have its task woken.
+    Probed,
+    /// Its task is active. It stays in its line, and the caller must check it again.
+    Deferred,
+    /// It has left its line.
+    Left,
 }
 
 pub(super) struct Word(AtomicU64);
@@ -265,6 +295,11 @@ impl Word {
 
     // ---- the sweeper ----
 
+    /// Returns the latest state. A wait that begins later finds what the caller has done before.
+    pub(super) fn synchronize(&self) -> State {
+        self.update(|state| state)
+    }
+
     /// Records that the relay has left its list.
     pub(super) fn unlist(&self) -> State {
         self.update(|state| state.without(LISTED))
@@ -286,8 +321,8 @@ impl Word {
         }))
     }
 
-    /// Returns the task's thread if the caller must pass the relay to a line.
-    pub(super) fn join_line(&self) -> Option<u32> {
+    /// Returns whether the caller must pass the relay to a line.
+    pub(super) fn join_line(&self) -> bool {
         let former = self.update(|state| match state.phase() {
             _ if !state.needs_line() => state,
             Phase::Waiting => state.with(IN_LINE),
@@ -296,20 +331,30 @@ impl Word {
             // Its next wait asks for itself.
             _ => state.without(WANTED),
         });
-        (former.needs_line() && former.phase() == Phase::Waiting).then(|| former.thread())
+        former.needs_line() && former.phase() == Phase::Waiting
     }
 
-    /// Marks a member of a line as probed, and returns `true`. Otherwise takes it out of its line.
+    /// Marks a member of a line as probed, defers its probe, or takes it out of its line.
     ///
     /// The caller has asked the subject before. A request that has queued since has made a probe owed.
-    pub(super) fn probe_or_leave(&self, is_wanted: bool) -> bool {
-        let is_probed =
-            |state: State| state.phase() == Phase::Waiting && (is_wanted || state.is_probe_owed());
-        is_probed(self.update(|state| match state.phase() {
-            _ if is_probed(state) => state.without(WANTED).with(PROBED),
+    pub(super) fn mark(&self, is_wanted: bool, activity: Activity) -> Marked {
+        let outcome = |state: State| {
+            if state.phase() != Phase::Waiting || !(is_wanted || state.is_probe_owed()) {
+                Marked::Left
+            } else if activity == Activity::Active && !state.is_probed() {
+                Marked::Deferred
+            } else {
+                Marked::Probed
+            }
+        };
+        outcome(self.update(|state| match outcome(state) {
+            Marked::Probed => state.without(WANTED | DEFERRED).with(PROBED),
+            // The task's last poll may be older than the request, so only its next one replaces the probe.
+            Marked::Deferred if state.has(WANTED) => state.without(WANTED).with(DEFERRED),
+            Marked::Deferred => state,
             // It has strikes already, and joins again if it runs.
-            Phase::Woken => state.without(IN_LINE).with(WANTED),
-            _ => state.without(IN_LINE | WANTED),
+            Marked::Left if state.phase() == Phase::Woken => state.without(IN_LINE).with(WANTED),
+            Marked::Left => state.without(IN_LINE | WANTED),
         }))
     }
 

@@ -1,6 +1,8 @@
 //! The `tracing` feature: which events are emitted, and which are not.
 
 use std::fmt::{Debug, Write};
+use std::future::pending;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, mpsc};
 use std::task::{Context, Wake, Waker};
 use std::time::{Duration, Instant};
@@ -476,4 +478,43 @@ fn a_closure_runs_in_the_span_of_its_caller() {
     let current = || pool.run(|_| tracing::Span::current().id());
     assert!(span.id().is_some());
     assert_eq!([span.in_scope(current).wait(), current().wait()], [Ok(span.id()), Ok(None)]);
+}
+
+/// Returns tasks that wait under wanted leases, and are never polled again.
+fn blocked_tasks(world: &World, keys: Range<u64>, term: Duration) -> impl Sized + use<> {
+    let block = |key| {
+        let mut lease = world.leases.holder("ann", term).acquire(key).wait().unwrap();
+        let standby = Task::waiting(world.holder("bob").acquire(key));
+        (Task::waiting(async move { lease.renew_until(pending::<()>()).await }), standby)
+    };
+    Vec::from_iter(keys.map(block))
+}
+
+fn floods(run: impl FnOnce(&World)) -> Vec<String> {
+    events(run).into_iter().filter(|line| line.contains("executor")).collect()
+}
+
+#[test]
+fn a_flood_emits_one_warning_with_all_its_leases() {
+    for count in [1, 3_000] {
+        let floods = floods(|world| {
+            let _tasks = blocked_tasks(world, 0..count, TERM);
+            world.pass(TERM * 3);
+        });
+        let message = "an executor is blocked or far behind, so idle leases may be lost";
+        assert_eq!(floods, [format!("WARN {message}: leases={count} term=24s")]);
+    }
+}
+
+#[test]
+fn floods_on_one_thread_emit_one_warning_per_term() {
+    let floods = floods(|world| {
+        // These terms are in different lines, which are flooded less than a term apart.
+        let _tasks = blocked_tasks(world, 0..10, TERM);
+        let _longer = blocked_tasks(world, 10..20, TERM * 3 / 2);
+        world.pass(TERM * 3);
+        let _later = blocked_tasks(world, 20..25, TERM);
+        world.pass(TERM * 2);
+    });
+    assert!(floods.len() == 2 && floods[1].contains("leases=5 "), "{floods:?}");
 }

@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::future::{pending, poll_fn};
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -22,6 +23,9 @@ use super::script::{Kind, Limit};
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
 /// A pause that a lease in the table survives too.
 const DAY: Duration = Duration::from_secs(86_400);
+
+/// The first probe has come so long after a request.
+const FIRST_PROBE: Duration = Duration::from_secs(17);
 
 /// A channel. Like tokio's, it keeps its waker when the receiver is dropped.
 #[derive(Clone, Default)]
@@ -265,8 +269,11 @@ fn a_pause_between_an_event_or_a_probe_and_its_poll_costs_no_lease() {
             if !is_probed {
                 actor.inbox.send();
             }
-            case.world.jump(TERM / 48);
-            assert!(actor.task.is_woken());
+            let is_woken = |_| {
+                case.world.jump(TERM / 48);
+                actor.task.is_woken()
+            };
+            assert!((0..48).any(is_woken));
             case.world.jump(DAY);
             case.world.pass(TERM / 4);
             assert!(actor.task.run().is_none() && actor.watch.check().is_ok());
@@ -305,17 +312,73 @@ fn a_request_with_a_short_timeout_finds_a_blocked_executor_too() {
     });
 }
 
+/// The task's last poll is older than the request, so it says nothing about the executor since.
+#[test]
+fn a_request_that_times_out_just_after_a_poll_finds_a_blocked_executor() {
+    for_each_case(|case| {
+        let mut actor = Actor::new(case.hold());
+        let first = Task::waiting(case.request());
+        actor.run_for(&case.world, TERM / 4);
+        drop(first);
+        actor.inbox.send();
+        assert_eq!(actor.task.run(), None);
+        drop(Task::waiting(case.request()));
+        case.world.pass(TERM * 2);
+        assert!(actor.watch.check().is_err());
+    });
+}
+
+#[test]
+fn a_poll_after_a_request_that_has_timed_out_replaces_its_probe() {
+    for_each_case(|case| {
+        let mut actor = Actor::new(case.hold());
+        drop(Task::waiting(case.request()));
+        for _ in 0..3 {
+            assert_eq!(actor.run_for(&case.world, TERM / 4), 0);
+            assert_eq!(actor.task.poll(), None);
+        }
+        assert_eq!(actor.run_for(&case.world, TERM * 3), 0);
+    });
+}
+
+#[test]
+fn a_cancelled_wait_keeps_no_waker_of_its_task() {
+    /// Like a timer, this drops its waker when it is dropped.
+    async fn sleep() {
+        let mut kept = None;
+        poll_fn(|cx| {
+            kept.replace(cx.waker().clone());
+            Poll::Pending
+        })
+        .await
+    }
+    for tier in support::ALL_TIERS {
+        for is_wanted in [false, true] {
+            let world = World::of(tier);
+            let mut lease = world.acquire("ann", 1);
+            let _standby = is_wanted.then(|| Task::waiting(world.holder("bob").acquire(1)));
+            let wakes = Arc::new(support::Wakes::default());
+            Task::new(lease.renew_until(sleep())).poll_with(&wakes.clone().into());
+            if is_wanted {
+                // The sweeper has the wait on a list until its next round.
+                world.pass(TERM / 8);
+            }
+            assert_eq!(Arc::strong_count(&wakes), 1, "{tier:?}, {is_wanted}");
+        }
+    }
+}
+
 #[test]
 fn each_request_that_times_out_gets_its_probe() {
     for outlasts_its_probe in [false, true] {
         for_each_case(|case| {
             let mut actor = Actor::new(case.hold());
             let first = Some(Task::waiting(case.request())).filter(|_| outlasts_its_probe);
-            assert_eq!(actor.run_for(&case.world, TERM / 2), 1);
+            assert_eq!(actor.run_for(&case.world, FIRST_PROBE), 1);
             drop(first);
             // The executor is blocked from here on.
             drop(Task::waiting(case.request()));
-            case.world.pass(TERM * 2);
+            case.world.pass(TERM * 9 / 4);
             assert!(actor.watch.check().is_err());
         });
     }
@@ -433,7 +496,7 @@ fn a_waker_that_outlives_its_wait_lease_or_leases_harms_nothing() {
 fn a_waker_that_panics_when_the_sweeper_drops_it_hides_no_other_hang() {
     struct PanicsOnDrop;
     impl std::task::Wake for PanicsOnDrop {
-        fn wake(self: std::sync::Arc<Self>) {}
+        fn wake(self: Arc<Self>) {}
     }
     impl Drop for PanicsOnDrop {
         fn drop(&mut self) {
@@ -447,7 +510,7 @@ fn a_waker_that_panics_when_the_sweeper_drops_it_hides_no_other_hang() {
     // The request lists this relay, so the sweeper has its last reference.
     let mut lease = world.acquire("ann", 2);
     let mut wait = Task::new(lease.renew_until(pending::<()>()));
-    wait.poll_with(&std::sync::Arc::new(PanicsOnDrop).into());
+    wait.poll_with(&Arc::new(PanicsOnDrop).into());
     drop(Task::waiting(world.holder("bob").acquire(2)));
     drop(wait);
     drop(lease);
@@ -559,12 +622,12 @@ fn futures_are_woken_in_the_order_in_which_they_began_to_watch() {
     let watch = |number: u32| {
         struct Sends(support::channel::Sender<u32>, u32);
         impl std::task::Wake for Sends {
-            fn wake(self: std::sync::Arc<Self>) {
+            fn wake(self: Arc<Self>) {
                 self.0.send(self.1).unwrap();
             }
         }
         let mut task = Task::new(lease.ended());
-        task.poll_with(&std::sync::Arc::new(Sends(sender.clone(), number)).into());
+        task.poll_with(&Arc::new(Sends(sender.clone(), number)).into());
         task
     };
     let (first, _second) = (watch(1), watch(2));

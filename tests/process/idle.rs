@@ -25,6 +25,8 @@ use crate::support::{Flag, Task, own_process};
 
 /// Long enough that a step of a test fits into it on an overloaded machine.
 const TERM: Duration = Duration::from_secs(2);
+/// Leaves a test that is late enough time between two probes.
+const PROBED_TERM: Duration = Duration::from_secs(8);
 const LONG: Duration = Duration::from_secs(60);
 
 fn has_renewal_thread() -> bool {
@@ -292,9 +294,9 @@ fn remote() -> (Store<u64>, Leases<u64>, Timing) {
 #[test]
 fn a_remote_wait_whose_wakers_all_differ_is_probed_once_per_term() {
     let (_store, leases, _) = remote();
-    let mut lease = leases.holder("ann", LONG).acquire(1).wait().unwrap();
+    let mut lease = leases.holder("ann", PROBED_TERM).acquire(1).wait().unwrap();
     let mut wait = Task::new(lease.renew_until(pending::<()>()));
-    // Each flag is another waker. The first probe comes at once, and the next a term later.
+    // Each flag is another waker. The first probe comes after half a term, and the next a term later.
     let first = Flag::new(false);
     assert!(wait.poll_with(&first.waker()).is_none());
     let began = Instant::now();
@@ -321,7 +323,7 @@ fn a_remote_lease_on_a_blocked_executor_passes_on() {
 #[test]
 fn many_leases_on_one_thread_share_their_scouts() {
     let wait = |_| {
-        let ann = Leases::<u64>::default().holder("ann", LONG * 10);
+        let ann = Leases::<u64>::default().holder("ann", PROBED_TERM);
         let mut lease = ann.acquire(1).wait().unwrap();
         let standby = Task::waiting(ann.acquire(1));
         (Task::waiting(async move { lease.renew_until(pending::<()>()).await }), standby)
@@ -334,6 +336,7 @@ fn many_leases_on_one_thread_share_their_scouts() {
         assert!(began.elapsed() < LONG);
         thread::sleep(Duration::from_millis(1));
     }
-    thread::sleep(Duration::from_millis(500));
-    assert_eq!(woken(), 1);
+    // All are due by then. A line has sent two scouts, or up to four if this thread is late.
+    thread::sleep(PROBED_TERM / 8);
+    assert!(woken() <= 4, "{}", woken());
 }

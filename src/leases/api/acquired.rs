@@ -80,7 +80,7 @@ impl<'a, K: Key> Acquired<'a, K> {
                 lease.renew()?;
             }
             // The task is not polled meanwhile, so this answers its probes.
-            if self.enrolment.as_ref().is_some_and(|it| it.relay.wait() == Phase::Lapsed) {
+            if self.enrolment.as_ref().is_some_and(|it| it.relay.wait(|| clock) == Phase::Lapsed) {
                 expire_all(&self.leases);
             }
             self.renewed_at = clock.now();
@@ -117,7 +117,7 @@ impl<'a, K: Key> Acquired<'a, K> {
     /// Resumes the wait, and enrols the new leases. The wait lasts until [`take`](Self::take), as they stay idle.
     fn enrol(&mut self) -> Result<&Arc<Relay>, Lost> {
         let enrolment = self.enrolment.get_or_insert_with(|| Enrolment::new(self.holder));
-        let former = enrolment.relay.wait();
+        let former = enrolment.relay.wait(|| self.holder.time());
 
         // 1. Publish the new leases before they become idle. A lapse finds them, or this finds the lapse.
         let known = self.enrolled.len();

@@ -100,7 +100,7 @@ impl<K: Key> Wait<'_, K> {
     /// Makes the task waiting, and keeps its lease.
     #[inline]
     fn keep(&mut self, relay: &Arc<Relay>) -> Result<(), Lost> {
-        let former = relay.wait();
+        let former = relay.wait(|| self.tenure.holder.time());
         match &mut self.timed {
             None => self.tenure.keep_waiting(relay, former)?,
             Some(timed) => timed.keep(self.tenure, former)?,

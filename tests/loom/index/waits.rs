@@ -21,6 +21,8 @@ use crate::support::{Identity, explore};
 
 /// More than the time between two strikes.
 const STRIKE: Duration = Duration::from_micros(3_010);
+/// After so long without a poll, the sweeper finds a task quiet.
+const QUIET: Duration = Duration::from_micros(5_500);
 
 impl World {
     fn distant(has_fast_path: bool) -> Self {
@@ -38,6 +40,12 @@ impl World {
     fn strike_thrice(&self) {
         self.pass(3, STRIKE);
         self.clock.advance(STRIKE);
+    }
+
+    /// Lets a wanted relay join its line, and its task become quiet. The last sweep sends the first probe.
+    fn send_first_probe(&self) {
+        self.pass(1, TERM / 4);
+        self.pass(1, QUIET);
     }
 
     fn is_free(&self, key: u64) -> bool {
@@ -251,7 +259,7 @@ fn a_request_against_the_end_of_the_probes() {
         let world = World::distant(true);
         let mut task = Task::waiting(Event::default().under(world.take(1)));
         drop(Task::waiting(world.holder("cat").acquire(1)));
-        world.pass(1, TERM / 4);
+        world.send_first_probe();
         assert!(task.woken.take() && task.poll().is_pending());
         world.clock.advance(TERM);
         let request = Task::new(world.holder("bob").acquire(1));
@@ -259,6 +267,72 @@ fn a_request_against_the_end_of_the_probes() {
         world.pass(12, TERM / 4);
         assert!(request.woken.take());
         outcomes.reach("granted");
+    });
+}
+
+/// The sweeper finds an active task's key unwanted, while a request comes and times out. The task's poll is older than that
+/// request, so it still gets its probe.
+#[test]
+fn a_request_against_the_deferral_of_a_probe() {
+    explore(2, &["lapsed"], |outcomes| {
+        let world = World::distant(true);
+        let lease = world.take(1);
+        let watch = lease.watch();
+        let mut task = Task::waiting(Event::default().under(lease));
+        drop(Task::waiting(world.holder("cat").acquire(1)));
+        world.pass(2, TERM / 4);
+        assert!(task.poll().is_pending());
+        world.clock.advance(TERM / 8);
+        let request = world.holder("bob").acquire(1);
+        outcomes.race_two(move || drop(Task::waiting(request)), world.sweeper());
+        world.pass(12, TERM / 4);
+        assert!(watch.check().is_err());
+        outcomes.reach("lapsed");
+    });
+}
+
+/// The task polls by itself just as the sweeper finds it quiet. It may get that one probe, but its poll counts otherwise.
+#[test]
+fn a_poll_against_the_end_of_its_activity() {
+    explore(2, &["deferred", "probed"], |outcomes| {
+        let world = World::distant(true);
+        let task = Task::waiting(Event::default().under(world.take(1)));
+        let request = Task::waiting(world.holder("bob").acquire(1));
+        world.pass(1, TERM / 4);
+        world.clock.advance(QUIET);
+        let ((_, mut task), ()) = outcomes.race_two(task.polling(), world.sweeper());
+        let is_probed = task.woken.take();
+        assert!(!is_probed || task.poll().is_pending());
+        world.pass(2, TERM / 4);
+        assert!(!task.woken.take());
+
+        // The task never runs again.
+        world.pass(10, TERM / 4);
+        assert!(request.woken.take());
+        outcomes.reach(if is_probed { "probed" } else { "deferred" });
+    });
+}
+
+/// The sweeper takes the waker that a cancelled wait has left, while the next wait finds it in place.
+#[test]
+fn a_new_wait_against_the_removal_of_the_former_waker() {
+    explore(3, &["woken"], |outcomes| {
+        let (world, event) = (World::distant(true), Event::default());
+        let mut lease = world.take(1);
+        let _request = Task::waiting(world.holder("bob").acquire(1));
+        let woken = Arc::<Flag>::default();
+        let waker = Waker::from(woken.clone());
+        let mut cancelled = Box::pin(lease.renew_until(pending::<()>()));
+        assert!(cancelled.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+        drop(cancelled);
+
+        world.clock.advance(TERM / 4);
+        let mut next = Box::pin(event.clone().under(lease));
+        let poll = move || (next.as_mut().poll(&mut Context::from_waker(&waker)), next);
+        let _next = outcomes.race_two(poll, world.sweeper());
+        event.sender()();
+        assert!(woken.take());
+        outcomes.reach("woken");
     });
 }
 
@@ -271,7 +345,7 @@ fn line_of_three(world: &World) -> ([Waiter; 3], [Watch<u64>; 3], impl Sized + u
     let mut watches = leases.each_ref().map(Lease::watch);
     let mut tasks = leases.map(|lease| Task::waiting(Event::default().under(lease)));
     let requests = [1, 2, 3].map(|key| Task::waiting(world.holder("bob").acquire(key)));
-    world.pass(1, TERM / 4);
+    world.send_first_probe();
     let scout = tasks.iter().position(|task| task.woken.take()).unwrap();
     tasks.swap(0, scout);
     watches.swap(0, scout);
@@ -312,7 +386,7 @@ fn an_answer_against_the_start_of_its_strikes() {
         let world = World::distant(true);
         let task = Task::waiting(Event::default().under(world.take(1)));
         let request = Task::waiting(world.holder("bob").acquire(1));
-        world.pass(1, TERM / 4);
+        world.send_first_probe();
         assert!(task.woken.take());
         world.clock.advance(TERM / 16);
         let ((_, task), ()) = outcomes.race_two(task.polling(), world.sweeper());
@@ -332,7 +406,7 @@ fn a_poll_against_the_marking_of_its_probe() {
         let (world, event) = (World::distant(true), Event::default());
         let mut tasks = [Task::waiting(event.clone().under(world.take(1)))];
         let request = Task::waiting(world.holder("bob").acquire(1));
-        run_tasks(&world, &mut tasks, 3);
+        run_tasks(&world, &mut tasks, 5);
         world.clock.advance(TERM);
         event.wake_spuriously();
         let [task] = tasks;
@@ -385,6 +459,7 @@ fn a_request_for_several_keys_against_its_last_strike() {
         second.renew_for(Duration::MAX).unwrap();
         let task = Task::waiting(world.leases.holder("bob", TERM * 2).acquire_all(vec![1, 2]));
         world.pass(1, TERM / 2);
+        world.pass(1, QUIET * 2);
         world.pass(3, STRIKE * 2);
         drop(second);
         world.clock.advance(STRIKE * 2);
