@@ -1,6 +1,6 @@
 //! Leases that last for several terms on the real clock, and what a burst of leases leaves behind.
 //!
-//! Renewals are measured in the CPU time of the process, so they include the background threads, and caches that have
+//! Renewals and expiries are measured in the CPU time of the process, so they include the background threads, and caches that have
 //! gone cold between two heartbeats.
 
 use std::time::Duration;
@@ -20,12 +20,15 @@ use crate::report::Report;
 /// The number of heartbeats before the timing starts, and during it. A TTL has three.
 const WARM_UP: usize = 6;
 const TIMED: usize = 12;
+/// How often a run lets all its leases expire while it is timed. One such pass comes before.
+const PASSES: usize = 2;
 const BURST: usize = 200_000;
 
 pub(crate) fn lasting(report: &Report, pace: Pace) {
     after_burst(report, pace);
     for count in [3_000, 100_000] {
         renewals(report, pace, count);
+        expiries(report, pace, count);
     }
 }
 
@@ -73,6 +76,48 @@ fn cpu_nanos_each(count: usize, mut renew_all: impl FnMut() -> bool) -> Result<f
     let cpu = ProcessTime::now();
     (0..TIMED).try_for_each(&mut beat)?;
     Ok(cpu.elapsed().as_nanos() as f64 / (TIMED * count) as f64)
+}
+
+fn expiries(report: &Report, pace: Pace, count: usize) {
+    let name = format!("expiry_{count}/heaps");
+    if report.wants(&name) {
+        let round = |_| (grants_that_expire(count), entries_that_expire(count));
+        let (ours, peer): (Vec<_>, Vec<_>) = (0..pace.long_rounds()).map(round).unzip();
+        report.times(&name, Figure::of(&ours, &peer));
+    }
+}
+
+/// The sweeper frees the keys, and then their hung holder drops its leases.
+fn grants_that_expire(count: usize) -> f64 {
+    let holder = Leases::default().holder("worker", ttl(count) / 2);
+    let mut hung = Vec::new();
+    let nanos = cpu_nanos_per_expiry(count, || {
+        hung.extend((0..count).map(|_| holder.grant(fastrand::u64(..))));
+        thread::sleep(ttl(count));
+        hung.clear();
+    });
+    let expired = holder.leases().stats().expirations as usize;
+    assert_eq!(expired, count * (1 + PASSES), "each lease expires");
+    nanos
+}
+
+fn entries_that_expire(count: usize) -> f64 {
+    let lifetime = ttl(count) / 2;
+    let heaps = Heaps::new(lifetime);
+    cpu_nanos_per_expiry(count, || {
+        for _ in 0..count {
+            heaps.insert(fastrand::u64(..), (), lifetime);
+        }
+        thread::sleep(ttl(count));
+        assert_eq!(heaps.sweep(), count, "each entry expires");
+    })
+}
+
+fn cpu_nanos_per_expiry(count: usize, mut pass: impl FnMut()) -> f64 {
+    pass();
+    let cpu = ProcessTime::now();
+    (0..PASSES).for_each(|_| pass());
+    cpu.elapsed().as_nanos() as f64 / (PASSES * count) as f64
 }
 
 /// Measures requests for new keys on an instance that once held [`BURST`] leases.

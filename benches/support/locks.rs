@@ -1,6 +1,6 @@
 //! `Leases` and the keyed locks that it competes with.
 //!
-//! All have their default settings, except that `DashMap` gets our hasher, foldhash. `lockmap` uses it by default, and
+//! All have their default settings, except for [`Lock::Coarse`], and that `DashMap` gets our hasher, foldhash. `lockmap` uses it by default, and
 //! the other peers take no hasher.
 
 use std::fmt::Debug;
@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use dashmap::DashMap;
 use foldhash::fast::RandomState;
+use leasehold::clock::CoarseClock;
 use leasehold::{Holder, Key, Leases};
 
 use crate::threads::Gate;
@@ -22,6 +23,8 @@ pub enum Lock {
     OwnHolder,
     SharedHolder,
     HolderPerRequest,
+    /// A shared holder on a `CoarseClock`.
+    Coarse,
     /// `KeyedLock`, without and with reports.
     Plain,
     Reporting,
@@ -36,8 +39,14 @@ pub enum Lock {
 }
 
 impl Lock {
-    pub const OURS: [Self; 5] =
-        [Self::OwnHolder, Self::SharedHolder, Self::HolderPerRequest, Self::Plain, Self::Reporting];
+    pub const OURS: [Self; 6] = [
+        Self::OwnHolder,
+        Self::SharedHolder,
+        Self::HolderPerRequest,
+        Self::Coarse,
+        Self::Plain,
+        Self::Reporting,
+    ];
     pub const PEERS: [Self; 5] =
         [Self::Lockmap, Self::Lockable, Self::KeyMutex, Self::Keyed, Self::Dashmap];
 
@@ -46,6 +55,7 @@ impl Lock {
             Self::OwnHolder => "own",
             Self::SharedHolder => "shared",
             Self::HolderPerRequest => "each",
+            Self::Coarse => "coarse",
             Self::Plain => "lock",
             Self::Reporting => "lock_reports",
             Self::Lockmap => "lockmap",
@@ -77,6 +87,10 @@ impl Lock {
             }
             Self::SharedHolder => Box::new(Leases::default().holder("all", TERM)),
             Self::HolderPerRequest => Box::new(Leases::default()),
+            Self::Coarse => {
+                let clock = CoarseClock::new().expect("its thread starts");
+                Box::new(Leases::builder().clock(clock).build().holder("all", TERM))
+            }
             Self::Plain => Box::new(keyed_lock(false)),
             Self::Reporting => Box::new(keyed_lock(true)),
             Self::Lockmap => Box::new(lockmap::LockMap::new()),

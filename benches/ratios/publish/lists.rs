@@ -48,11 +48,13 @@ const LOSSES: List = List {
     name: "losses",
     items: &[
         Item {
-            text: "A heartbeat among 3,000 leases takes {} and an `upsert` among 100,000 sessions {}, against {} and {} in locked maps with heaps of deadlines.",
+            text: "A heartbeat takes {} against {} in locked maps with heaps of deadlines, a grant that expires {} against {}, and a session's `upsert` {} against {}.",
             values: &[
                 ("beats_3000/heaps", Ours),
-                ("sessions_int_100k_upsert_t1/heaps", Ours),
                 ("beats_3000/heaps", Baseline),
+                ("expiry_3000/heaps", Ours),
+                ("expiry_3000/heaps", Baseline),
+                ("sessions_int_100k_upsert_t1/heaps", Ours),
                 ("sessions_int_100k_upsert_t1/heaps", Baseline),
             ],
         },
@@ -65,14 +67,14 @@ const LOSSES: List = List {
             values: &[("contended_tasks_worst/best", Ratio)],
         },
         Item {
-            text: "Without a TTL, a semaphore takes {} against {} for a permit, `lockmap` {} against {} for a `LeasedMap`, and a channel {} against {} for the job queue.",
+            text: "A permit takes {} against {} with a semaphore, a `LeasedMap` {} against {} with `lockmap`, and a job {} against {} with a channel. Those have no TTL.",
             values: &[
-                ("permits_0_of_4/semaphore", Baseline),
                 ("permits_0_of_4/semaphore", Ours),
-                ("values_update_t1/lockmap", Baseline),
+                ("permits_0_of_4/semaphore", Baseline),
                 ("values_update_t1/lockmap", Ours),
-                ("claim_finish/channel", Baseline),
+                ("values_update_t1/lockmap", Baseline),
                 ("claim_finish/channel", Ours),
+                ("claim_finish/channel", Baseline),
             ],
         },
     ],

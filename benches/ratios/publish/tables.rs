@@ -60,6 +60,8 @@ const RENEWALS: Table = Table {
     rows: &[
         ("A heartbeat, 3,000 held", "beats_3000/heaps"),
         ("A heartbeat, 100,000 held", "beats_100000/heaps"),
+        ("A grant and its expiry, 3,000 at a time", "expiry_3000/heaps"),
+        ("A grant and its expiry, 100,000 at a time", "expiry_100000/heaps"),
         ("A message to one of 1,000 actors", "busy_1000/timeouts"),
         ("A message to one of 30,000 actors", "busy_30000/timeouts"),
     ],
@@ -142,6 +144,7 @@ const FREE: Table = Table {
     ],
     rows: &[
         ("`Leases`, one holder", "keyed_*_shared/best"),
+        ("The same on a `CoarseClock`", "keyed_*_coarse/best"),
         ("A holder per request", "keyed_*_each/best"),
         ("`KeyedLock`", "keyed_*_lock/best"),
     ],
