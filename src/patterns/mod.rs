@@ -1,4 +1,4 @@
-//! Ready-made patterns, built on `holder`: leased maps, single flight, a job queue and its runner, elections, a
+//! Ready-made patterns, built on `leases`: leased maps, single flight, a job queue and its runner, elections, a
 //! registry, shards and read leases.
 
 mod changes;
