@@ -163,18 +163,6 @@ fn a_runner_carries_on_while_the_handler_that_grows_its_pool_blocks() {
 }
 
 #[test]
-fn a_runner_starts_while_the_task_that_has_started_it_blocks() {
-    let (queue, stage) = (Queue::with(1), Stage::new());
-    let runner = queue.jobs.runner("ann", TERM);
-    stage.spawn(async |actor| {
-        let handler = actor.clone();
-        let _running = runner.spawn_tasks(tokio::spawn, move |job| hang(job, handler.clone()));
-        actor.block();
-    });
-    stage.expect([Event::Blocked, Event::Began(1)]);
-}
-
-#[test]
 fn a_retry_begins_while_the_report_of_its_failure_blocks() {
     let (queue, stage) = (Queue::new(), Stage::new());
     let (actor, reporter) = (stage.actor.clone(), stage.actor.clone());
@@ -232,38 +220,6 @@ fn a_producer_pushes_while_the_next_handler_of_the_worker_that_made_room_blocks(
         _ => keep_and_block(job, actor),
     });
     stage.expect([Event::Blocked, Event::Began(3)]);
-}
-
-#[test]
-fn a_job_begins_while_the_handler_that_has_pushed_it_blocks() {
-    let (queue, stage) = (Queue::new(), Stage::new());
-    let jobs = queue.jobs.clone();
-    let runner = queue.jobs.runner("ann", TERM).concurrency(2);
-    let _running = stage.start(runner, move |job, actor| match job.key() {
-        1 => {
-            jobs.push(2, 0).unwrap();
-            keep_and_block(job, actor)
-        }
-        _ => hang(job, actor),
-    });
-    stage.settle(0);
-    queue.jobs.push(1, 0).unwrap();
-    stage.expect([Event::Blocked, Event::Began(2)]);
-}
-
-#[test]
-fn the_supervisor_runs_while_a_handler_that_has_found_its_lease_expired_blocks() {
-    let (queue, stage) = (Queue::of_leases(), Stage::new());
-    let clock = queue.world.clock.clone();
-    let _running = stage.start(queue.jobs.runner("ann", TERM), move |job, actor| {
-        clock.advance(RECLAIMED);
-        assert!(job.renew().is_err());
-        actor.block();
-        Box::pin(pending())
-    });
-    stage.settle(0);
-    queue.jobs.push(1, 0).unwrap();
-    stage.expect([Event::Blocked, Event::Failed(1)]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Configuring and starting a runner.
 
 use core::fmt::{self, Display};
-use core::future::ready;
+use core::future::{poll_fn, ready};
 use core::ops::RangeInclusive;
 use core::pin::{Pin, pin};
 use core::time::Duration;
@@ -18,7 +18,7 @@ use super::supervisor::Supervisor;
 use super::worker::{Handler, Returned, Worker};
 use crate::key::Key;
 use crate::leases::{AcquireError, Leases};
-use crate::patterns::lifo::{self, SpawnEmpty};
+use crate::patterns::lifo;
 use crate::sync::std_arc::Arc;
 use crate::threads::{MAX_TERM, RunError, ThreadSettings, ThreadSupervisor, thread_setters};
 
@@ -109,9 +109,6 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
     /// lease expires is cancelled at the `.await` where it hangs. For blocking handlers use
     /// [`spawn_threads`](Self::spawn_threads).
     ///
-    /// The runner also spawns an empty task now and then, so that a handler that does block strands no task of the runner
-    /// in tokio's LIFO slot.
-    ///
     /// # Errors
     ///
     /// Returns [`RunError::Invalid`] if the concurrency is zero, the backoff range is empty, or the term is zero or too
@@ -132,21 +129,15 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
         let pool = self.into_pool(None)?;
         let (spawn, handler) = (Arc::new(spawn), Arc::new(handler));
         let spawn_supervisor = spawn.clone();
-        let spawn_empty: SpawnEmpty = Arc::new({
-            let spawn = spawn.clone();
-            move || drop(spawn(Box::pin(async {})))
-        });
         let spawn_worker = move |mut worker: Worker<T, K>| {
-            let (handler, spawn_empty) = (handler.clone(), spawn_empty.clone());
+            let handler = handler.clone();
             spawn(Box::pin(async move {
-                lifo::run_worker(spawn_empty, pin!(worker.run(handler, ErrorFormat::examine)))
-                    .await;
+                let mut work = pin!(worker.run(handler, ErrorFormat::examine));
+                poll_fn(|cx| lifo::with_wakes(|| work.as_mut().poll(cx)).0).await;
             }));
             Ok(())
         };
         spawn_supervisor(Box::pin(Supervisor::new(pool.clone()).run(Box::new(spawn_worker))));
-        // The caller may be a task that blocks next, with the supervisor in its LIFO slot.
-        spawn_supervisor(Box::pin(async {}));
         Ok(Running(pool))
     }
 

@@ -14,6 +14,7 @@ use super::job::Job;
 use super::pool::{Pool, Source, State, Tally};
 use super::report::Failure;
 use crate::key::Key;
+use crate::patterns::lifo;
 use crate::patterns::next_error::NextError;
 use crate::sync::block_on::block_on;
 use crate::sync::panics;
@@ -56,6 +57,11 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
             }
         }
         self.has_exited = true;
+    }
+
+    /// Lets the tasks that this poll has woken run, as the user's code comes next and may block. Returns whether it yielded.
+    async fn make_way(&self) -> bool {
+        self.pool.threads.is_none() && lifo::yield_if_woken().await
     }
 
     /// Blocks the calling thread on [`run`](Self::run), under a watchdog whenever it is awake.
@@ -128,6 +134,10 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
             return;
         }
         let delay = self.watch(&job);
+        if self.make_way().await {
+            // The handler still gets a whole term. If the lease is lost, the alarm reports that.
+            _ = job.renew();
+        }
 
         let format = pool.settings.error_format;
         let work = async { handler(job.clone()).await.map_err(|error| examine(format, error)) };
@@ -153,6 +163,8 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
             (Some(Ok(())), tally) | (_, tally @ Tally::Failed(_)) => tally,
             (Some(Err(error)), _) => Tally::Failed(error),
         };
+        // The end may have woken a worker or a producer. A report and the item's destructor follow.
+        self.make_way().await;
         pool.count(&job, tally);
     }
 
