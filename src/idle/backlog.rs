@@ -3,11 +3,12 @@
 //! The overdue probes of a thread are numbered. While earlier ones are being answered, the executor is working towards the
 //! later ones, so their strikes start over. Each earlier probe is answered once, which bounds that.
 //!
-//! A task answers by dropping its [`Ticket`], when it polls or ends its wait. The sweeper might find that answer only a third
-//! of the task's term later, and would then take it for progress of an executor that has blocked meanwhile.
+//! The task returns its [`Ticket`] itself. The sweeper might find its answer only a third of the task's term later, and would
+//! then take it for progress of an executor that has blocked meanwhile.
 //!
-//! An answer does not count if a later scout has *overtaken* its probe. That task was hung and not queued, so its answer says
-//! nothing about the queue.
+//! A queued task may also end without a poll, as its lease has lapsed meanwhile. That counts as an answer, unless a later
+//! scout has *overtaken* its probe. Then the task was probably hung, and its end says nothing about the queue. A poll always
+//! counts, as a scout can pass a whole flood: tokio polls the future of `block_on` ahead of its global queue.
 
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::{AtomicU64, Ordering};
@@ -22,7 +23,7 @@ pub(super) struct Backlog {
     overtaken: AtomicU64,
 }
 
-/// The task's side of an overdue probe. Dropping it answers the probe.
+/// The task's side of an overdue probe. Unless it is [answered](Self::answer), it is dropped with its wait.
 pub(super) struct Ticket {
     backlog: Arc<Backlog>,
     number: u64,
@@ -76,12 +77,19 @@ impl Position {
     }
 }
 
+impl Ticket {
+    /// Records that the task has run.
+    pub(super) fn answer(&self) {
+        // Relaxed: it publishes nothing.
+        self.backlog.answered.store(self.number, Ordering::Relaxed);
+    }
+}
+
 impl Drop for Ticket {
     fn drop(&mut self) {
         // Relaxed: it publishes nothing.
         if self.number > self.backlog.overtaken.load(Ordering::Relaxed) {
-            // Relaxed: it publishes nothing.
-            self.backlog.answered.store(self.number, Ordering::Relaxed);
+            self.answer();
         }
     }
 }

@@ -73,7 +73,7 @@ impl Lines {
         let _ = self.time.clone().start_sweeper();
     }
 
-    /// Returns the backlog that all lines of a thread share, as their probes wait in one queue.
+    /// Returns the backlog that all lines of a thread share, as their probes mostly wait in one queue.
     fn backlog_of(&self, thread: u32) -> Arc<Backlog> {
         let mut backlogs = self.backlogs.lock();
         let known = backlogs.entry(thread).or_default();

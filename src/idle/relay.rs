@@ -159,10 +159,15 @@ impl Relay {
     }
 
     /// Tells the sweeper of a poll that has found the `former` state.
+    #[cold]
     #[inline(never)]
     fn report_poll(self: &Arc<Self>, former: State, time: &dyn Timebase) {
         if former.is_probed() {
-            self.return_ticket();
+            // After a lapse, the poll counts only as the end of the wait.
+            let is_in_time = |_: &Arc<Ticket>| former.phase() == Phase::Woken;
+            if let Some(ticket) = self.take_ticket().filter(is_in_time) {
+                ticket.answer();
+            }
         }
         if former.must_rejoin() {
             self.want();
@@ -172,12 +177,15 @@ impl Relay {
         }
     }
 
-    /// Tells the backlog that the task has answered its probe, if that was overdue.
+    /// Removes the ticket of an overdue probe.
+    fn take_ticket(&self) -> Option<Arc<Ticket>> {
+        self.extras.get()?.ticket.swap(None)
+    }
+
+    #[cold]
     #[inline(never)]
-    pub(super) fn return_ticket(&self) {
-        if let Some(extras) = self.extras.get() {
-            drop(extras.ticket.swap(None));
-        }
+    pub(super) fn drop_ticket(&self) {
+        drop(self.take_ticket());
     }
 
     /// Exempts the task from probes for half a term.
@@ -236,15 +244,15 @@ impl Relay {
     /// Ends a wait, and returns the former phase.
     #[inline(always)]
     pub(crate) fn finish(self: &Arc<Self>) -> Phase {
-        let former = self.word.finish();
-        if former.is_probed() {
-            self.return_ticket();
-        }
+        let former = self.word.finish().phase();
         // An event may keep its waker, and must then wake the task. A hand-written `poll` relies on that.
         if Arc::strong_count(self) == 1 {
             drop(self.task.take());
         }
-        former.phase()
+        if !matches!(former, Phase::Running | Phase::Early | Phase::Waiting) {
+            self.drop_ticket();
+        }
+        former
     }
 
     /// Drops the task's waker, which [`finish`](Self::finish) may have kept.

@@ -63,7 +63,7 @@ impl Watchdog {
 
         // 1. Forget an overdue probe that the task has answered. If that was just as it became overdue, its ticket is left.
         if !relay.word.load().is_probed() && strikes.position.take().is_some() {
-            relay.return_ticket();
+            relay.drop_ticket();
         }
 
         // 2. Count the strike. The word decides between the last one and a poll.

@@ -116,9 +116,11 @@ impl State {
         self.has(ALWAYS_WANTED | IN_LINE | PROBED)
     }
 
-    /// Returns whether a line must learn of a poll that has found this state, as neither a probe nor a batch has caused it.
+    /// Returns whether a line must learn of a poll that has found this state, as it begins a wait, or neither a probe
+    /// nor a batch has caused it.
     pub(super) fn is_own_poll_in_line(self) -> bool {
-        self.0 & (IN_LINE | PROBED | PACER) == IN_LINE
+        let is_new_wait = matches!(self.phase(), Phase::Running | Phase::Early);
+        self.has(IN_LINE) && (is_new_wait || !self.has(PROBED | PACER))
     }
 
     /// Returns whether the task must ask for its probes when it waits.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use support::schedules::{Draw, for_seeds, rounds};
-use support::{RECLAIMED, TERM};
+use support::{RECLAIMED, TERM, Task};
 
 use runtime::{Load, STEP, Source};
 use service::{Habit, MODES, Mode, Service};
@@ -362,6 +362,23 @@ fn a_hung_wait_among_thousands_on_busy_workers_is_found_within_two_delays_per_sl
         }
         assert_eq!(service.lost(), hung);
     }
+}
+
+/// tokio polls the future of `block_on` ahead of its global queue.
+#[test]
+fn a_scout_that_passes_a_flood_costs_it_no_lease() {
+    let mut service = Service::new(Mode::DistantDeadline, 300);
+    let mut lease = service.world.acquire("ann", 1_000);
+    let _standby = Task::waiting(service.world.holder("bob").acquire(1_000));
+    let mut main = Task::waiting(lease.renew_until(pending::<()>()));
+    service.run(Load::Idle, TERM / 2);
+    service.run(Load::Blocked, TERM * 9 / 8);
+    for _ in 0..64 * 8 {
+        assert!(main.run().is_none());
+        service.run(Load::Busy(TERM / 2_000), STEP);
+    }
+    assert!(service.longest_global_queue() >= 290);
+    assert!(service.lost().len() <= 4, "{:?}", service.lost());
 }
 
 #[test]
