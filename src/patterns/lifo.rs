@@ -7,7 +7,6 @@
 use core::cell::Cell;
 use core::task::Waker;
 
-use crate::leases::yield_once;
 use crate::sync::locals;
 use crate::sync::wake::wake_all;
 
@@ -31,13 +30,9 @@ pub(super) fn with_wakes<R>(poll: impl FnOnce() -> R) -> (R, bool) {
     (poll(), replace_has_woken(false))
 }
 
-/// Yields if the current poll has woken a task, and returns whether it did. That poll must be inside [`with_wakes`].
-pub(super) async fn yield_if_woken() -> bool {
-    let has_woken = replace_has_woken(false);
-    if has_woken {
-        yield_once().await;
-    }
-    has_woken
+/// Returns whether the current poll has woken a task since the last call. That poll must be inside [`with_wakes`].
+pub(super) fn take_has_woken() -> bool {
+    replace_has_woken(false)
 }
 
 fn replace_has_woken(has_woken: bool) -> bool {

@@ -14,6 +14,7 @@ use super::job::Job;
 use super::pool::{Pool, Source, State, Tally};
 use super::report::Failure;
 use crate::key::Key;
+use crate::leases::yield_once;
 use crate::patterns::lifo;
 use crate::patterns::next_error::NextError;
 use crate::sync::block_on::block_on;
@@ -59,9 +60,9 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
         self.has_exited = true;
     }
 
-    /// Lets the tasks that this poll has woken run, as the user's code comes next and may block. Returns whether it yielded.
-    async fn make_way(&self) -> bool {
-        self.pool.threads.is_none() && lifo::yield_if_woken().await
+    /// Returns whether this poll has woken a task that user code could [strand](lifo) by blocking.
+    fn must_yield(&self) -> bool {
+        self.pool.threads.is_none() && lifo::take_has_woken()
     }
 
     /// Blocks the calling thread on [`run`](Self::run), under a watchdog whenever it is awake.
@@ -134,8 +135,10 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
             return;
         }
         let delay = self.watch(&job);
-        if self.make_way().await {
-            // The handler still gets a whole term. If the lease is lost, the alarm reports that.
+        if self.must_yield() {
+            // The job outlasts as long a stall as one that waits, and its handler gets a whole term. The alarm reports a loss.
+            _ = job.renew_for(pool.settings.term);
+            yield_once().await;
             _ = job.renew();
         }
 
@@ -164,7 +167,9 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
             (Some(Err(error)), _) => Tally::Failed(error),
         };
         // The end may have woken a worker or a producer. A report and the item's destructor follow.
-        self.make_way().await;
+        if self.must_yield() {
+            yield_once().await;
+        }
         pool.count(&job, tally);
     }
 
