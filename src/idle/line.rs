@@ -548,7 +548,7 @@ impl Line {
                     }
                 }
                 Activity::Quiet if executor == self.executor => {
-                    self.admit(Arrival::Quiet(member), self.term, now)
+                    self.admit(Arrival::Quiet(member), self.term, now);
                 }
                 Activity::Quiet => self.migrants.push((executor, Arrival::Quiet(member))),
             }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use crate::clock::rate::Rate;
+use crate::clock::TickRate;
 use crate::sync::Mutex;
 use crate::threads::log;
 
@@ -26,7 +26,7 @@ pub(super) struct Flood {
 
 impl FloodWarnings {
     /// Emits the event, unless the thread has had one lately. The caller holds no lock.
-    pub(super) fn emit(&self, flood: &Flood, rate: Rate) {
+    pub(super) fn emit(&self, flood: &Flood, rate: TickRate) {
         let mut threads = self.muted_until.lock();
         let muted_until = threads.entry(flood.thread).or_default();
         if flood.ended_at < *muted_until {
