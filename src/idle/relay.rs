@@ -142,39 +142,46 @@ impl Relay {
     #[inline]
     pub(crate) fn wait<'a>(self: &Arc<Self>, time: impl FnOnce() -> &'a dyn Timebase) -> Phase {
         let former = self.word.wait(this_thread());
-        if former.has_probes() {
-            self.report_poll(former, time());
+        if former.has_probes() && self.report_poll(former) {
+            self.record_poll(time());
         }
         former.phase()
     }
 
     /// Like [`wait`](Self::wait), but only if the task is still [waiting](Phase::Waiting). Returns whether it is.
     #[inline]
-    pub(crate) fn wait_again(self: &Arc<Self>, time: &dyn Timebase) -> bool {
+    pub(crate) fn wait_again<'a>(
+        self: &Arc<Self>,
+        time: impl FnOnce() -> &'a dyn Timebase,
+    ) -> bool {
         let Some(former) = self.word.wait_again(this_thread()) else { return false };
-        if former.has_probes() {
-            self.report_poll(former, time);
+        if former.has_probes() && self.report_poll(former) {
+            self.record_poll(time());
         }
         true
     }
 
-    /// Tells the sweeper of a poll that has found the `former` state.
-    #[cold]
+    /// Tells the sweeper of a poll that has found the `former` state. Returns whether the caller must record its time.
+    ///
+    /// The answer to a probe needs neither the clock nor the extras, each of which would be a cache miss.
     #[inline(never)]
-    fn report_poll(self: &Arc<Self>, former: State, time: &dyn Timebase) {
-        if former.is_probed() {
+    fn report_poll(self: &Arc<Self>, former: State) -> bool {
+        match former.phase() {
+            Phase::Woken if former.is_probed() => _ = self.take_ticket().inspect(|it| it.answer()),
             // After a lapse, the poll counts only as the end of the wait.
-            let is_in_time = |_: &Arc<Ticket>| former.phase() == Phase::Woken;
-            if let Some(ticket) = self.take_ticket().filter(is_in_time) {
-                ticket.answer();
-            }
+            Phase::Lapsed => self.drop_ticket(),
+            _ => {}
         }
         if former.must_rejoin() {
             self.want();
-        } else if former.is_own_poll_in_line() {
-            // The callers are in the middle of their own steps. If the clock panics, the task is probed.
-            panics::catch(|| self.make_active(time.now()));
         }
+        former.is_own_poll_in_line()
+    }
+
+    #[inline(never)]
+    fn record_poll(&self, time: &dyn Timebase) {
+        // The callers are in the middle of their own steps. If the clock panics, the task is probed.
+        panics::catch(|| self.make_active(time.now()));
     }
 
     /// Removes the ticket of an overdue probe.

@@ -26,15 +26,22 @@ pub(super) fn wake(wakers: impl IntoIterator<Item = Waker>) {
 
 /// Calls `poll`, and also returns whether it has woken a task, so that the caller must yield before user code runs.
 pub(super) fn with_wakes<R>(poll: impl FnOnce() -> R) -> (R, bool) {
-    replace_has_woken(false);
-    (poll(), replace_has_woken(false))
+    begin_poll();
+    (poll(), take_has_woken())
 }
 
-/// Returns whether the current poll has woken a task since the last call. That poll must be inside [`with_wakes`].
+/// Forgets the wake-ups of earlier polls on this thread, which would cause a needless yield.
+#[inline]
+pub(super) fn begin_poll() {
+    replace_has_woken(false);
+}
+
+/// Returns whether this thread has woken a task since the last call or [`begin_poll`].
 pub(super) fn take_has_woken() -> bool {
     replace_has_woken(false)
 }
 
+#[inline]
 fn replace_has_woken(has_woken: bool) -> bool {
     HAS_WOKEN.try_with(|current| current.replace(has_woken)).unwrap_or(false)
 }

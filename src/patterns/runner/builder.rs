@@ -1,9 +1,9 @@
 //! Configuring and starting a runner.
 
 use core::fmt::{self, Display};
-use core::future::{poll_fn, ready};
+use core::future::ready;
 use core::ops::RangeInclusive;
-use core::pin::{Pin, pin};
+use core::pin::Pin;
 use core::time::Duration;
 
 use super::backend::{Backend, Report};
@@ -18,7 +18,6 @@ use super::supervisor::Supervisor;
 use super::worker::{Handler, Returned, Worker};
 use crate::key::Key;
 use crate::leases::{AcquireError, Leases};
-use crate::patterns::lifo;
 use crate::sync::std_arc::Arc;
 use crate::threads::{MAX_TERM, RunError, ThreadSettings, ThreadSupervisor, thread_setters};
 
@@ -131,10 +130,7 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
         let spawn_supervisor = spawn.clone();
         let spawn_worker = move |mut worker: Worker<T, K>| {
             let handler = handler.clone();
-            spawn(Box::pin(async move {
-                let mut work = pin!(worker.run(handler, ErrorFormat::examine));
-                poll_fn(|cx| lifo::with_wakes(|| work.as_mut().poll(cx)).0).await;
-            }));
+            spawn(Box::pin(async move { worker.run(handler, ErrorFormat::examine).await }));
             Ok(())
         };
         spawn_supervisor(Box::pin(Supervisor::new(pool.clone()).run(Box::new(spawn_worker))));

@@ -70,14 +70,14 @@ impl<K: Key> Waits<K> {
 
     /// Makes a wait pending, and returns its former phase. Unless it was waiting, the caller then [applies](Self::apply) the rule.
     pub(super) fn resume(&self, relay: &Arc<Relay>) -> Phase {
-        let time = &**self.watch.timebase();
+        let time = || &**self.watch.timebase();
         // A probe finds it pending and counted.
         if relay.wait_again(time) {
             return Phase::Waiting;
         }
         // Counted first, as it may lapse at once.
         self.add(1);
-        let former = relay.wait(|| time);
+        let former = relay.wait(time);
         if is_pending(former) && self.count_out() {
             // It was counted twice, and another thread has counted it out once since.
             match relay.phase() {

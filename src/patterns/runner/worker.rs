@@ -51,6 +51,7 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
         handler: Arc<Handler<T, K, F>>,
         examine: fn(ErrorFormat, E) -> Examined,
     ) {
+        lifo::begin_poll();
         while let Some(source) = self.source() {
             if let Some(job) = self.claim(source).await {
                 // The destructor of an item or of a cancelled handler may panic. The job's outcome is decided by then.
@@ -215,8 +216,11 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
         let (mut future, mut is_first) = (pin!(future), true);
         poll_fn(|cx| {
             let is_first = mem::take(&mut is_first);
-            if !is_first && self.listen(cx, &is_interrupted) {
-                return Poll::Ready(None);
+            if !is_first {
+                lifo::begin_poll();
+                if self.listen(cx, &is_interrupted) {
+                    return Poll::Ready(None);
+                }
             }
             match future.as_mut().poll(cx) {
                 // Most futures are ready at once, and need no waker in the slot.
