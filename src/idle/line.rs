@@ -1,11 +1,12 @@
 //! Probes the wanted relays of one executor, at its pace. `docs/internals/idle.md` has the reasons.
 //!
-//! 0. A relay waits among the [active](super::activity) ones until its task is quiet. Then it is a *member*, and due at once.
+//! A relay waits among the [active](super::activity) ones until its task is quiet. Then it is a *member*, and due at once.
+//!
 //! 1. The sweeper marks the members that are due as probed, and wakes only one of them: the *scout*.
 //! 2. The scout becomes the pacer of the [batch](super::batch) of the others, and wakes them from the executor's own thread.
 //! 3. The sweeper *settles* the batch. A task that has answered is due again in a term, and the others get strikes.
 //! 4. If nothing happens for a while, the sweeper tries another scout, and doubles its patience.
-//! 5. After a whole term of silence, the executor counts as blocked, and the sweeper *floods* it: all members get strikes.
+//! 5. After up to a term of silence, the executor counts as blocked, and the sweeper *floods* it: all members get strikes.
 //!
 //! A relay is in one place at a time: among the active ones, the members, the scouts or the stranded, or in the batch.
 
