@@ -459,6 +459,11 @@ impl Line {
     /// Makes a scout whose task has run a member again.
     fn take_back(&mut self, scout: Scout, executor: Executor) {
         self.note_sign_of_life();
+        if !scout.is_overtaken {
+            // A later scout needs as long as this one did. With less patience, each would lose its batch before it runs.
+            let delay = self.checked_at.saturating_sub(scout.sent_at);
+            self.patience = self.patience.max(delay.min(self.term));
+        }
         for earlier in &mut self.scouts {
             earlier.is_overtaken = true;
         }

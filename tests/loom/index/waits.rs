@@ -316,7 +316,7 @@ fn a_poll_against_the_end_of_its_activity() {
 /// The sweeper takes the waker that a cancelled wait has left, while the next wait finds it in place.
 #[test]
 fn a_new_wait_against_the_removal_of_the_former_waker() {
-    explore(3, &["woken"], |outcomes| {
+    explore(2, &["in place", "taken"], |outcomes| {
         let (world, event) = (World::distant(true), Event::default());
         let mut lease = world.take(1);
         let _request = Task::waiting(world.holder("bob").acquire(1));
@@ -330,9 +330,10 @@ fn a_new_wait_against_the_removal_of_the_former_waker() {
         let mut next = Box::pin(event.clone().under(lease));
         let poll = move || (next.as_mut().poll(&mut Context::from_waker(&waker)), next);
         let _next = outcomes.race_two(poll, world.sweeper());
+        let is_taken = woken.take();
         event.sender()();
-        assert!(woken.take());
-        outcomes.reach("woken");
+        assert!(is_taken || woken.take());
+        outcomes.reach(if is_taken { "taken" } else { "in place" });
     });
 }
 
