@@ -348,9 +348,9 @@ fn a_cancelled_wait_keeps_no_waker_of_its_task() {
         let mut kept = None;
         poll_fn(|cx| {
             kept.replace(cx.waker().clone());
-            Poll::Pending
+            Poll::<()>::Pending
         })
-        .await
+        .await;
     }
     for tier in support::ALL_TIERS {
         for is_wanted in [false, true] {

@@ -283,22 +283,6 @@ fn short_waits_do_not_hide_a_hung_one() {
     }
 }
 
-/// Each scout takes three eighths of a term to run. If it has lost its batch to the next one by then, no batch is passed on.
-#[test]
-fn slow_scouts_still_pass_their_probes_on() {
-    let busy = Load::Busy(TERM / 1_000);
-    for hung in (12..40).step_by(3) {
-        let mut service = Service::with_workers(Mode::DistantDeadline, 1);
-        (0..11).for_each(|_| service.spawn(TERM, Habit::Waits(STEP, Source::OtherThread)));
-        (11..40).for_each(|_| service.spawn(TERM, Habit::Idle));
-        service.run(busy, TERM * 3);
-        service.hang(&[hung]);
-        service.run(busy, TERM * 4);
-        assert!(service.has_passed_on(hung), "{hung}");
-        assert_eq!(service.lost(), [hung]);
-    }
-}
-
 /// Each scout ends its wait without a poll, and a new wait joins the end of the line.
 #[test]
 fn scouts_that_end_their_waits_do_not_starve_the_first_members() {

@@ -250,14 +250,22 @@ impl Simulation {
     }
 }
 
+fn simulate(seed: u64) {
+    let mut simulation = Simulation::new(seed);
+    simulation.spawn_some(70);
+    for _ in 0..8 {
+        simulation.run_episode();
+    }
+    simulation.block();
+}
+
 #[test]
 fn random_tasks_and_loads_lose_no_healthy_lease_and_hide_no_hang() {
-    for_seeds(rounds(200, 20_000), |seed| {
-        let mut simulation = Simulation::new(seed);
-        simulation.spawn_some(70);
-        for _ in 0..8 {
-            simulation.run_episode();
-        }
-        simulation.block();
-    });
+    for_seeds(rounds(200, 20_000), simulate);
+}
+
+/// With this seed, each scout takes three eighths of a term to run. It must still have its batch by then.
+#[test]
+fn slow_scouts_hide_no_hang() {
+    simulate(503_580);
 }
