@@ -164,6 +164,7 @@ impl Relay {
     /// Tells the sweeper of a poll that has found the `former` state. Returns whether the caller must record its time.
     ///
     /// The answer to a probe needs neither the clock nor the extras, each of which would be a cache miss.
+    #[cold]
     #[inline(never)]
     fn report_poll(self: &Arc<Self>, former: State) -> bool {
         match former.phase() {
@@ -178,6 +179,7 @@ impl Relay {
         former.is_own_poll_in_line()
     }
 
+    #[cold]
     #[inline(never)]
     fn record_poll(&self, time: &dyn Timebase) {
         // The callers are in the middle of their own steps. If the clock panics, the task is probed.
