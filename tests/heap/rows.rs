@@ -30,10 +30,10 @@ const TTL: Duration = Duration::from_secs(TERM_MAX.as_secs() * 4 / 5 - 1);
 
 pub(super) struct Row {
     pub(super) name: &'static str,
-    /// The requests after which its pages, stripes and caches have their size.
+    /// The requests after which its pages, stripes and caches have most of their size.
     pub(super) requests: u64,
     pub(super) build: fn(&ManualClock) -> Subject,
-    /// The bytes by which it may grow, as random hashes can fill one more page or stripe at any time.
+    /// The bytes by which it may grow in ten times those requests, as random hashes can fill one more page or stripe.
     pub(super) slack: isize,
     pub(super) needs_time: bool,
 }

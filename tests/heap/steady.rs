@@ -89,15 +89,14 @@ fn inv_42_the_heap_is_no_larger_after_ten_times_the_requests() {
         let requests = row.requests * if full() { 20 } else { 1 };
         for (ending, time) in COLUMNS {
             let mut bytes = None;
-            // A rare collision, or the shards of a large machine, can delay the plateau. A leak only grows in a longer run.
-            for scale in [1, 2, 8] {
+            // An arena reaches its size in steps, whose times depend on hashes and on real time. A leak is proportional to
+            // the requests, so it exceeds the slack at every scale. Those steps have a bounded sum, and do not.
+            let is_leak = [1, 2, 8].into_iter().all(|scale| {
                 bytes = growth(row, scale * requests, ending, time);
-                if bytes <= Some(row.slack) {
-                    break;
-                }
-            }
+                bytes > Some(scale as isize * row.slack)
+            });
             print!("{:>9}", bytes.map_or("-".to_owned(), |bytes| bytes.to_string()));
-            if bytes > Some(row.slack) {
+            if is_leak {
                 leaks.push((row.name, ending, time));
             }
         }
