@@ -13,7 +13,7 @@ use leasehold::registry::Registry;
 use leasehold::shards::Shards;
 use leasehold::table::HolderId;
 use leasehold::testing::store::Store;
-use leasehold::{AcquireError, Cause, Leases};
+use leasehold::{AcquireError, Cause, Leases, Lost};
 
 use super::World;
 
@@ -23,24 +23,38 @@ const TERM: Duration = Duration::from_secs(60);
 const PROMISE: Duration = Duration::from_secs(20);
 
 fn processes() -> (Leases, Leases) {
-    let (store, timing) = (Store::new(), Timing::new(PROMISE).unwrap());
+    processes_with(PROMISE)
+}
+
+fn processes_with(promise: Duration) -> (Leases, Leases) {
+    let (store, timing) = (Store::new(), Timing::new(promise).unwrap());
     (Leases::on(store.connect(timing)), Leases::on(store.connect(timing)))
+}
+
+/// Holds a lease for longer than one promise, and passes it to a request of another process.
+fn take_turns(promise: Duration) -> Result<(), Lost> {
+    let (here, there) = processes_with(promise);
+    let mut first = here.holder("ann", TERM).acquire("job").wait().unwrap();
+    let token = first.token();
+    let owner = here.owner("job").wait().unwrap();
+    let next = thread::spawn(move || there.holder("bob", TERM).acquire("job").wait().unwrap());
+    assert_eq!(first.renew()?, token);
+    assert_eq!(owner.as_deref(), Some("ann"));
+
+    thread::sleep(promise + Duration::from_millis(500));
+    let has_passed_on = next.is_finished();
+    assert_eq!(first.check()?, token);
+    assert!(!has_passed_on);
+
+    first.release()?;
+    assert!(next.join().unwrap().check()? > token);
+    Ok(())
 }
 
 #[test]
 fn requests_of_two_processes_take_turns() {
-    let (here, there) = processes();
-    let mut first = here.holder("ann", TERM).acquire("job").wait().unwrap();
-    assert_eq!(here.owner("job").wait().unwrap().as_deref(), Some("ann"));
-    let next = thread::spawn(move || there.holder("bob", TERM).acquire("job").wait().unwrap());
-    assert_eq!(first.renew(), Ok(first.token()));
-    thread::sleep(PROMISE + Duration::from_millis(500));
-    assert!(!next.is_finished());
-    assert_eq!(first.check(), Ok(first.token()));
-    let token = first.token();
-    assert_eq!(first.release(), Ok(()));
-    let next = next.join().unwrap();
-    assert!(next.token() > token && next.check().is_ok());
+    // An overloaded machine can miss the renewal of a short promise.
+    take_turns(PROMISE / 10).or_else(|_| take_turns(PROMISE)).unwrap();
 }
 
 #[test]
