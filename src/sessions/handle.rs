@@ -320,6 +320,7 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
     }
 
     /// Passes a session's value to a [closure](Self#closures). Returns `None` if the key has no session.
+    #[inline]
     pub fn read<Q, R>(&self, key: &Q, read: impl FnOnce(&V) -> R) -> Option<R>
     where
         K: Borrow<Q>,

@@ -361,6 +361,7 @@ impl<K: Key> Lease<K> {
     /// assert_eq!(lease.release().unwrap_err().cause, Cause::Expired);
     /// # Ok::<(), leasehold::AcquireError>(())
     /// ```
+    #[inline]
     pub fn release(self) -> Result<(), Lost> {
         // Not dropped while the key is, which may panic.
         let this = ManuallyDrop::new(self);
