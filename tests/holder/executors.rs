@@ -179,12 +179,15 @@ fn start_jobs(executor: &Executor, count: usize, term: Duration) -> PassedOn {
         jobs.push(key, key).unwrap();
     }
     let (starts, started) = mpsc::channel();
+    let failures = starts.clone();
     let handler = move |job: Job<u64, u64>| {
         _ = starts.send(());
         async move { job.renew_until(pending::<()>()).await }
     };
     let spawn = executor.spawn.clone();
-    let runner = jobs.runner("runner", term).concurrency(count).on_failure(|_| ());
+    let runner = jobs.runner("runner", term).concurrency(count);
+    // A job can be lost before its handler starts, and the test must not wait for that start.
+    let runner = runner.on_failure(move |_| _ = failures.send(()));
     let running = runner.spawn_tasks(move |task| spawn(task), handler).unwrap();
     for _ in 0..count {
         started.recv_timeout(PATIENCE).unwrap();

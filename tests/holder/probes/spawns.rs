@@ -67,9 +67,13 @@ impl Run {
                 Err("it is lost")
             }
         };
-        let (runtime, lost) = (self.runtime.clone(), self.lost.clone());
+        let (runtime, run) = (self.runtime.clone(), self.clone());
         let runner = jobs.runner("runner", self.term).concurrency(count as usize);
-        let runner = runner.on_failure(move |_| _ = lost.fetch_add(1, SeqCst));
+        let runner = runner.on_failure(move |_| {
+            run.lost.fetch_add(1, SeqCst);
+            // A job can be lost before its handler starts, and the test must not wait for that start.
+            _ = run.starts.send(());
+        });
         runner.spawn_tasks(move |task| drop(runtime.spawn(task)), handler).unwrap()
     }
 
