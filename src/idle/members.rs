@@ -181,3 +181,20 @@ impl Queue {
         }
     }
 }
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dropped_relays_leave_as_new_ones_come() {
+        let now = 1;
+        for due in [now, now + 1] {
+            let mut members = Members::default();
+            for _ in 0..100 {
+                members.admit(Member { relay: Weak::new(), due }, now);
+            }
+            assert_eq!(members.len(), 1);
+        }
+    }
+}

@@ -244,7 +244,8 @@ fn recordings_of_idle_leases_leave_nothing_behind() {
 fn waits_that_have_ended_do_not_add_up_until_their_next_probe() {
     let _alone = alone();
     let world = World::of(Tier::Distant);
-    let ann = world.leases.holder("ann", TERM * 1_000);
+    // The whole test ends before the sweeper's first round, which would find the ended waits too.
+    let ann = world.leases.holder("ann", TERM * 10_000);
     let burst = || {
         let wait = |key| {
             let mut lease = ann.acquire(key).wait().unwrap();

@@ -64,6 +64,12 @@ fn idle_leases_need_no_renewal_thread_and_survive_a_stop_of_the_process() {
     let waiting = idle.iter_mut().chain([&mut *job]);
     let mut waits =
         Vec::from_iter(waiting.map(|it| Task::waiting(it.renew_until(pending::<()>()))));
+    // The stop comes between the job's probe and its answer.
+    let began = Instant::now();
+    while !waits.iter().any(Task::is_woken) {
+        assert!(began.elapsed() < LONG);
+        thread::sleep(Duration::from_millis(1));
+    }
     ready();
     // Time for a sweep, and for a thread to get its name.
     thread::sleep(TERM / 20);
@@ -293,21 +299,24 @@ fn remote() -> (Store<u64>, Leases<u64>, Timing) {
 
 #[test]
 fn a_remote_wait_whose_wakers_all_differ_is_probed_once_per_term() {
+    // Other tests' waits could make its line long, and a long line sends probes early.
+    own_process!();
     let (_store, leases, _) = remote();
-    let mut lease = leases.holder("ann", PROBED_TERM).acquire(1).wait().unwrap();
+    let term = TERM * 2;
+    let mut lease = leases.holder("ann", term).acquire(1).wait().unwrap();
     let mut wait = Task::new(lease.renew_until(pending::<()>()));
-    // Each flag is another waker. The first probe comes after half a term, and the next a term later.
-    let first = Flag::new(false);
-    assert!(wait.poll_with(&first.waker()).is_none());
     let began = Instant::now();
-    while !first.is_set() {
-        assert!(began.elapsed() < LONG);
-        thread::sleep(Duration::from_millis(1));
+    for _ in 0..2 {
+        // Each flag is another waker.
+        let probed = Flag::new(false);
+        assert!(wait.poll_with(&probed.waker()).is_none());
+        while !probed.is_set() {
+            assert!(began.elapsed() < LONG);
+            thread::sleep(Duration::from_millis(1));
+        }
     }
-    let second = Flag::new(false);
-    assert!(wait.poll_with(&second.waker()).is_none());
-    thread::sleep(Duration::from_millis(500));
-    assert!(!second.is_set());
+    // The first probe comes after half a term, and the next a term later. A new wait would get it after half a term.
+    assert!(began.elapsed() > term * 7 / 5, "{:?}", began.elapsed());
 }
 
 #[test]
