@@ -125,14 +125,13 @@ fn lost_in_a_backlog_of_four_terms(executor: Executor, count: u64, term: Duratio
 
 fn assert_none_is_lost(executor: Executor, count: u64) {
     // An overloaded machine can make a task miss half a short term, and then it is rightly probed.
-    let mut lost = Vec::new();
-    for term in [1, 3, 9].map(Duration::from_secs) {
-        lost.push(lost_in_a_backlog_of_four_terms(executor, count, term));
-        if lost.last() == Some(&0) {
-            return;
+    for term in [1, 4, 16].map(Duration::from_secs) {
+        match lost_in_a_backlog_of_four_terms(executor, count, term) {
+            0 => return,
+            lost => println!("{lost} leases were lost with a term of {term:?}"),
         }
     }
-    panic!("leases were lost with each term: {lost:?}");
+    panic!("no term was long enough");
 }
 
 #[test]
