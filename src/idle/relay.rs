@@ -304,7 +304,7 @@ impl Wake for Relay {
             Woke::Nothing => {}
         }
 
-        // 2. Wake the task. If this thread is paused before, the sweeper's visit does that.
+        // 2. Wake the task. If this thread is paused before, the last strike does that.
         if let Some(task) = self.task.take() {
             task.wake();
         }

@@ -78,7 +78,7 @@ impl Watchdog {
 
         // 3. Set the timer before the user's code runs. Even one that stays is set again, as the clock may have stepped back.
         let next = match struck {
-            Struck::Yes => Some(now.saturating_add(relay.term / 3 + 1)),
+            Struck::Yes | Struck::YesAndWake => Some(now.saturating_add(relay.term / 3 + 1)),
             Struck::No if !is_due => Some(strikes.timer.tick()),
             Struck::No | Struck::Lapsed => None,
         };
@@ -89,11 +89,11 @@ impl Watchdog {
         }
         drop(strikes);
 
-        // 4. Act. The task is woken again, as the thread that was to wake it may be paused.
+        // 4. Act.
         match struck {
-            Struck::Yes => relay.wake_task(),
+            Struck::YesAndWake => relay.wake_task(),
             Struck::Lapsed => _ = relay.subject().inspect(|subject| subject.lapse(relay)),
-            Struck::No => {}
+            Struck::No | Struck::Yes => {}
         }
     }
 }

@@ -192,7 +192,10 @@ pub(super) enum Strike {
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Struck {
     No,
+    /// It has a strike. The event's sender wakes the task.
     Yes,
+    /// It has a strike, and the caller must wake the task.
+    YesAndWake,
     Lapsed,
 }
 
@@ -308,19 +311,25 @@ impl Word {
     }
 
     /// Gives a woken task a strike, or makes its wait lapse after the last.
+    ///
+    /// A wake-up from the sweeper can harm as a probe does. So it comes only for a probe, or with the last strike, in case
+    /// the event's sender is paused. By then the task has not polled for two thirds of a term.
     pub(super) fn strike(&self, strike: Strike) -> Struck {
-        let outcome = |state: State| match (state.phase(), strike, state.0 & STRIKES) {
-            (Phase::Woken, Strike::Next, STRIKES) => Struck::Lapsed,
-            (Phase::Woken, Strike::FirstOnly, 0) => Struck::Yes,
-            (Phase::Woken, Strike::Next | Strike::StartOver, _) => Struck::Yes,
-            _ => Struck::No,
+        let struck = |state: State| match (state.phase(), strike, state.0 & STRIKES) {
+            (Phase::Woken, Strike::Next, STRIKES) => Some(state.entering(Phase::Lapsed)),
+            (Phase::Woken, Strike::FirstOnly, 0) | (Phase::Woken, Strike::Next, _) => {
+                Some(State(state.0 + STRIKE))
+            }
+            (Phase::Woken, Strike::StartOver, _) => Some(state.without(STRIKES).with(STRIKE)),
+            _ => None,
         };
-        outcome(self.update(|state| match outcome(state) {
-            Struck::Yes if strike == Strike::StartOver => state.without(STRIKES).with(STRIKE),
-            Struck::Yes => State(state.0 + STRIKE),
-            Struck::Lapsed => state.entering(Phase::Lapsed),
-            Struck::No => state,
-        }))
+        let former = self.update(|state| struck(state).unwrap_or(state));
+        match struck(former) {
+            None => Struck::No,
+            Some(state) if state.phase() == Phase::Lapsed => Struck::Lapsed,
+            Some(state) if state.is_probed() || state.0 & STRIKES == STRIKES => Struck::YesAndWake,
+            Some(_) => Struck::Yes,
+        }
     }
 
     /// Returns whether the caller must pass the relay to a line.

@@ -678,6 +678,35 @@ fn a_sender_or_a_sweeper_that_is_paused_at_any_reading_costs_no_lease() {
     });
 }
 
+/// The sender may be a timer of the task's own executor. A wake-up from the sweeper would put the task behind a backlog.
+#[test]
+fn only_the_last_strike_wakes_the_task_of_a_paused_sender() {
+    let clock = ManualClock::new();
+    let table = on_clock(Pausing(clock.clone())).sweep_by_hand().build().unwrap();
+    let leases = Leases::with_distant_deadlines(&table, true);
+    let actor = |key, term| {
+        Actor::new(Held::Plain(leases.holder("ann", term).acquire(key).wait().unwrap()))
+    };
+
+    // A neighbour makes a visit due. The shorter term needs an earlier one, so its sender reads the clock.
+    let neighbour = actor(1, TERM);
+    neighbour.inbox.send();
+    let Actor { task, inbox, watch } = actor(2, Duration::from_millis(400));
+
+    let (task, woken) = (Rc::new(RefCell::new(task)), Rc::new(RefCell::new(Vec::new())));
+    let (own_task, own_woken, own_leases) = (task.clone(), woken.clone(), leases.clone());
+    pause_at(0, move || {
+        for _strike in 0..3 {
+            clock.advance(Duration::from_millis(150));
+            own_leases.sweep();
+            own_woken.borrow_mut().push(own_task.borrow().is_woken());
+        }
+    });
+    inbox.send();
+    assert_eq!(*woken.borrow(), [false, false, true]);
+    assert!(task.borrow_mut().run().is_none() && watch.check().is_ok());
+}
+
 #[test]
 fn a_renewal_during_a_revocation_does_not_shorten_its_grace() {
     with_each_pause(|leases, clock, reading| {
