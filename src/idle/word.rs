@@ -313,7 +313,7 @@ impl Word {
     /// Gives a woken task a strike, or makes its wait lapse after the last.
     ///
     /// A wake-up from the sweeper can harm as a probe does. So it comes only for a probe, or with the last strike, in case
-    /// the event's sender is paused. By then the task has not polled for two thirds of a term.
+    /// the event's sender is paused. That is due two thirds of a term after the first.
     pub(super) fn strike(&self, strike: Strike) -> Struck {
         let struck = |state: State| match (state.phase(), strike, state.0 & STRIKES) {
             (Phase::Woken, Strike::Next, STRIKES) => Some(state.entering(Phase::Lapsed)),
