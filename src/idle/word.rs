@@ -10,7 +10,7 @@
 //! From any phase, the task's [`wait`](Word::wait) leads to `Waiting`, and its [`finish`](Word::finish) to `Running`.
 
 use super::activity::Activity;
-use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
 
 const PHASE: u64 = 0b111;
 /// The relay is on its list, or the thread that has set this is about to push it.
@@ -231,7 +231,7 @@ impl Word {
         let change = |bits| Some(change(State(bits)).0);
         // AcqRel: orders the event before the poll that it causes, and the task's waker before the wake-up. Relaxed on failure.
         let (Ok(former) | Err(former)) =
-            self.0.fetch_update(Ordering::AcqRel, Ordering::Relaxed, change);
+            self.0.cas_loop(Ordering::AcqRel, Ordering::Relaxed, change);
         State(former)
     }
 

@@ -4,7 +4,7 @@ use core::marker::PhantomData;
 use core::mem::ManuallyDrop;
 use core::ptr;
 
-use crate::sync::atomic::{AtomicPtr, Ordering};
+use crate::sync::atomic::{AtomicPtr, CasLoop, Ordering};
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::AtomicPtr as PlainPtr;
 
@@ -122,7 +122,7 @@ impl<T: Linked> Stack<T> {
             Some(value)
         };
         // SeqCst: comes before the caller checks that the stack will be emptied. Relaxed on failure.
-        let _ = self.0.fetch_update(Ordering::SeqCst, Ordering::Relaxed, link_to);
+        let _ = self.0.cas_loop(Ordering::SeqCst, Ordering::Relaxed, link_to);
     }
 
     /// Removes all values. This is sequentially consistent.

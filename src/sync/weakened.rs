@@ -16,6 +16,8 @@ use std::sync::{Mutex, OnceLock};
 
 use loom::sync::atomic::{self, Ordering};
 
+use crate::sync::cas_loop::CasLoop;
+
 /// What is left out of an ordering.
 #[derive(Clone, Copy, PartialEq)]
 enum Part {
@@ -248,8 +250,14 @@ macro_rules! atomics {
                 self.0.compare_exchange_weak(seen, value, order, failure)
             }
 
+            exchanges! { $($exchange: $value,)* }
+        }
+
+        impl $(<$of>)? CasLoop for $name $(<$of>)? {
+            type Value = $value;
+
             #[track_caller]
-            pub(crate) fn fetch_update(
+            fn cas_loop(
                 &self,
                 order: Ordering,
                 failure: Ordering,
@@ -258,8 +266,6 @@ macro_rules! atomics {
                 let (order, failure) = for_exchange(order, failure);
                 self.0.fetch_update(order, failure, update)
             }
-
-            exchanges! { $($exchange: $value,)* }
         }
     )*};
 }

@@ -3,7 +3,7 @@
 use super::cell::{Cell, Claim, TAKEN, inspect, is_taken, peek, tag_of};
 use super::key_hash::KeyHash;
 use crate::id::Token;
-use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
 use crate::sync::{IS_MODEL, seq_cst};
 
 /// The words of a line beside its summary. Tests fill a line with two keys.
@@ -139,7 +139,7 @@ impl Line {
         let class = u64::from(Classes::of_tag(hash.tag()).0) << Summary::COUNTED_SHIFT;
         let raise = |summary: u64| (summary | class).checked_add(Summary::ONE);
         // SeqCst: comes before the request reads the newest level and the cells. Relaxed on failure.
-        let raised = self.summary.fetch_update(Ordering::SeqCst, Ordering::Relaxed, raise);
+        let raised = self.summary.cas_loop(Ordering::SeqCst, Ordering::Relaxed, raise);
         assert!(raised.is_ok(), "a line has fewer than 2^32 requests");
         seq_cst();
     }
@@ -151,7 +151,7 @@ impl Line {
             Some(if is_last { Summary(summary).drained().0.into() } else { summary - Summary::ONE })
         };
         // Release: the next lease in a cell sees the work and the token of this one. Relaxed on failure.
-        let _ = self.summary.fetch_update(Ordering::Release, Ordering::Relaxed, lower);
+        let _ = self.summary.cas_loop(Ordering::Release, Ordering::Relaxed, lower);
     }
 
     /// Draws a token that is larger than all earlier ones of this line.

@@ -13,7 +13,7 @@ use core::ptr::{self, NonNull};
 
 use crate::id::HolderId;
 use crate::mem::boxed::boxed_slice;
-use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
+use crate::sync::atomic::{AtomicPtr, AtomicU64, CasLoop, Ordering};
 use crate::sync::hazard::domain::{Domain, Protection};
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_atomic::AtomicU64 as Hint;
@@ -168,7 +168,7 @@ impl Block {
             let word = (cursor + step) % self.lent.len();
             // Acquire: pairs with `Directory::remove`. Relaxed on failure: the search goes on.
             let claimed =
-                self.lent[word].fetch_update(Ordering::Acquire, Ordering::Relaxed, set_lowest_free);
+                self.lent[word].cas_loop(Ordering::Acquire, Ordering::Relaxed, set_lowest_free);
             if let Ok(former) = claimed {
                 // Relaxed, both: they only guide later searches.
                 self.load.fetch_add(1, Ordering::Relaxed);

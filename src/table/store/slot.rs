@@ -9,7 +9,7 @@
 
 use crate::id::{HolderId, Token};
 use crate::key::KeyCell;
-use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
 use crate::table::store::cloning::cloning;
 use crate::table::store::hash::Hash;
 use crate::table::store::word::{self, State, Word};
@@ -192,7 +192,7 @@ impl<K> Slot<K> {
         let replace =
             |seen| replaceable.contains(&seen).then(|| word::holder_bits(stamp, new.get()));
         // Relaxed, both: the CAS of the word releases it.
-        let _ = self.holder.fetch_update(Ordering::Relaxed, Ordering::Relaxed, replace);
+        let _ = self.holder.cas_loop(Ordering::Relaxed, Ordering::Relaxed, replace);
     }
 
     /// Returns the `holder` field of a copy whose lease of `stamp` has no recorded holder yet.

@@ -10,7 +10,7 @@ use core::ptr::NonNull;
 use std::time::Instant;
 
 use crate::counters::stripes::Stripes;
-use crate::sync::atomic::{AtomicU64, Ordering, fence};
+use crate::sync::atomic::{AtomicU64, CasLoop, Ordering, fence};
 use crate::table::store::memory::page_list::PageList;
 
 /// The shortest rest, and the shortest time between two scans. The stress build restarts pages sooner.
@@ -90,7 +90,7 @@ impl WornPages {
         let now = self.clock.micros();
         let claim = |previous: u64| (now >= previous + REST_MICROS).then_some(now);
         // Relaxed, both: any value is a time that has passed, and publishes nothing.
-        let claimed = self.scanned_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim);
+        let claimed = self.scanned_at.cas_loop(Ordering::Relaxed, Ordering::Relaxed, claim);
         let Ok(previous) = claimed else { return };
         #[cfg(leasehold_loom)]
         crate::sync::hazard::modelled::order_peek_and_rest();
