@@ -6,6 +6,8 @@
 
 extern crate support;
 
+#[cfg(not(any(leasehold_core_tests, leasehold_tiny)))]
+mod cancellation;
 #[cfg(not(leasehold_core_tests))]
 mod grantor;
 mod holder;

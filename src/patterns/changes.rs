@@ -19,8 +19,8 @@ use std::collections::{BTreeMap, VecDeque};
 use futures_core::Stream;
 
 use crate::collections::shrink::Shrink;
-use crate::patterns::lifo;
 use crate::sync::receive::{self, RecvTimeoutError};
+use crate::sync::wake::wake_all;
 
 /// How many changes a watcher may leave unread, if it does not set another number.
 const MAX_UNREAD: usize = 1024;
@@ -39,7 +39,7 @@ impl<T> Later<T> {
 
     /// Wakes, and then drops: a value that panics when it is dropped keeps no watcher waiting.
     pub(super) fn run(self) {
-        lifo::wake(self.wakers);
+        wake_all(self.wakers);
         drop(self.dropped);
     }
 }

@@ -6,15 +6,13 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use leasehold::Flights;
 use leasehold::claims::{Claims, PushOptions};
 use leasehold::runner::{self, Runner, Running};
-use leasehold::shards::{Member, Shards};
-use leasehold::{Flights, Lease};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Notify;
 
 use super::claims::Queue;
-use super::leadership::Vote;
 use crate::support::channel::{Receiver, Sender, channel};
 use crate::support::keys::{Census, Odd, Op};
 use crate::support::{RECLAIMED, TERM, TICK, Task, Tier, World};
@@ -147,19 +145,53 @@ fn a_runner_carries_on_while_the_handler_that_grows_its_pool_blocks() {
     let (queue, stage) = (Queue::of_leases().filled(32), Stage::new());
     let runner = queue.jobs.runner("ann", TERM).concurrency(500);
     let running = stage.start(runner, |job, actor| match job.key() {
-        33 => keep_and_block(job, actor),
+        34 => keep_and_block(job, actor),
         _ => hang(job, actor),
     });
     stage.expect((1..=32).map(Event::Began));
     stage.settle(0);
+    // The idle workers may have grown the pool for job 33 already, but not for the next one.
     queue.jobs.push(33, 0).unwrap();
+    stage.expect([Event::Began(33)]);
+    stage.settle(0);
+    queue.jobs.push(34, 0).unwrap();
     stage.expect([Event::Blocked]);
 
-    (34..=200).for_each(|key| queue.jobs.push(key, 0).unwrap());
-    stage.expect((34..=200).map(Event::Began));
+    (35..=200).for_each(|key| queue.jobs.push(key, 0).unwrap());
+    stage.expect((35..=200).map(Event::Began));
     queue.world.jump(RECLAIMED + TICK);
     stage.expect([Event::Failed(1)]);
     assert_shuts_down(&queue.world, running.shutdown(Duration::from_secs(1)));
+}
+
+#[test]
+fn a_pool_grows_although_no_handler_returns_from_its_first_poll() {
+    let (queue, stage) = (Queue::with(150), Stage::new());
+    let _running = stage.start(queue.jobs.runner("ann", TERM).concurrency(150), |job, actor| {
+        actor.tell(Event::Began(*job.key()));
+        tokio::task::block_in_place(|| keep_and_block(job, actor))
+    });
+    stage.expect((1..=150).map(Event::Began));
+}
+
+#[test]
+fn a_delayed_job_begins_while_the_handler_whose_claim_found_it_ready_blocks() {
+    let (queue, stage) = (Queue::new(), Stage::new());
+    let runner = queue.jobs.runner("ann", TERM).concurrency(2);
+    let _running = stage.start(runner, |job, actor| match job.key() {
+        1 => keep_and_block(job, actor),
+        _ => hang(job, actor),
+    });
+    stage.settle(0);
+    let Queue { jobs, world } = queue;
+    // The first worker waits in this task's slot, so it claims its job only after the delay.
+    stage.spawn(async move |_| {
+        jobs.push(1, 0).unwrap();
+        jobs.push_with(2, 0, PushOptions::new().delay(TICK)).unwrap();
+        world.clock.advance(2 * TICK);
+        pending().await
+    });
+    stage.expect([Event::Blocked, Event::Began(2)]);
 }
 
 #[test]
@@ -276,64 +308,4 @@ fn a_follower_takes_over_from_a_fill_that_blocks_just_after_its_own_takeover() {
     stage.expect([Event::Blocked]);
     world.jump(RECLAIMED + TICK);
     stage.expect([Event::Began(7)]);
-}
-
-/// Returns a member that receives in a task, as a channel of its shards.
-fn receive(stage: &Stage, mut member: Member) -> Receiver<Lease<u64>> {
-    let (sender, shards) = channel();
-    stage.spawn(async move |_| {
-        while let Some(shard) = member.recv_async().await {
-            _ = sender.send(shard);
-        }
-    });
-    stage.settle(0);
-    shards
-}
-
-#[test]
-fn a_member_receives_while_one_that_has_just_joined_blocks() {
-    let (world, stage) = (World::new(), Stage::new());
-    let shards = Shards::with_leases(6, world.leases.clone()).even();
-    // The shards of this member stay free, so the newcomer gets one of them at once.
-    let mut absent = shards.member("ann", TERM);
-    drop(absent.recv());
-    let received = receive(&stage, shards.member("bob", TERM));
-    let held = Vec::from_iter(received.try_iter());
-    let mut newcomer = shards.member("cy", TERM);
-    stage.spawn(async move |actor| {
-        let _shard = newcomer.recv_async().await;
-        actor.block();
-    });
-    stage.expect([Event::Blocked]);
-    drop(held);
-    assert!(received.recv_timeout(PATIENCE).is_ok());
-}
-
-#[test]
-fn a_candidate_that_also_observes_takes_over_from_a_leader_that_blocks_at_once() {
-    let (vote, stage) = (Vote::new(), Stage::new());
-    let [ann, bob, cy] = ["ann", "bob", "cy"].map(|name| vote.election.candidate(name, TERM));
-    let first = ann.campaign(0).wait().unwrap();
-    let mut second = bob.campaign(0);
-    drop(Task::waiting(&mut second));
-    let (mut third, mut changes) = (cy.campaign(0), vote.election.observe());
-    stage.spawn(async move |actor| {
-        loop {
-            tokio::select! {
-                _ = &mut third => return actor.tell(Event::Began(3)),
-                _ = changes.recv_async() => {}
-            }
-        }
-    });
-    stage.settle(0);
-    drop(first);
-    stage.settle(0);
-
-    stage.spawn(async move |actor| {
-        let _lead = second.await.unwrap();
-        actor.block();
-    });
-    stage.expect([Event::Blocked]);
-    vote.jump(RECLAIMED + TICK);
-    stage.expect([Event::Began(3)]);
 }

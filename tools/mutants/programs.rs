@@ -46,8 +46,18 @@ pub(crate) const SUITES: [Suite; 4] = [
 const LEFT_OUT: [&str; 1] = ["tidy"];
 
 /// The modules of the binary `leases`. Each counts as a program, so that a mutant runs only those that reach it.
-const MODULES: [&str; 9] =
-    ["grantor", "holder", "lock", "monitor", "patterns", "pool", "process", "sessions", "waiting"];
+const MODULES: [&str; 10] = [
+    "cancellation",
+    "grantor",
+    "holder",
+    "lock",
+    "monitor",
+    "patterns",
+    "pool",
+    "process",
+    "sessions",
+    "waiting",
+];
 
 /// The longest time without output for a program that has not been measured.
 const SLOWEST: Duration = Duration::from_secs(1800);

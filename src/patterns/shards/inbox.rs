@@ -7,9 +7,9 @@ use std::collections::{HashSet, VecDeque};
 use super::error::MemberError;
 use crate::collections::shrink::Shrink;
 use crate::key::hasher::DefaultHashBuilder;
-use crate::patterns::lifo;
 use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
+use crate::sync::wake::wake_all;
 
 /// The shards that a member has to look at.
 pub(super) struct Inbox(Lock<Contents>);
@@ -56,7 +56,7 @@ impl Inbox {
         }
         let waker = contents.waker.take();
         drop(contents);
-        lifo::wake(waker);
+        wake_all(waker);
     }
 
     /// Closes the inbox, and wakes the member.
@@ -65,7 +65,7 @@ impl Inbox {
         contents.is_closed = true;
         let waker = contents.waker.take();
         drop(contents);
-        lifo::wake(waker);
+        wake_all(waker);
     }
 
     /// Closes the inbox with an error.
