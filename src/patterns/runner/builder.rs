@@ -108,6 +108,9 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
     /// lease expires is cancelled at the `.await` where it hangs. For blocking handlers use
     /// [`spawn_threads`](Self::spawn_threads).
     ///
+    /// If claiming a job wakes another task, the worker yields before it starts the handler. The job is kept for 16 terms
+    /// meanwhile, so a blocked executor loses it within 18. The handler of a lost job does not start.
+    ///
     /// # Errors
     ///
     /// Returns [`RunError::Invalid`] if the concurrency is zero, the backoff range is empty, or the term is zero or too

@@ -163,6 +163,14 @@ impl<T, K> State<T, K> {
         self.wakes.extend(self.supervisor.take());
     }
 
+    /// Makes the supervisor start workers until there are `wanted`.
+    fn grow_to(&mut self, wanted: usize) {
+        if self.target < wanted {
+            self.target = wanted;
+            self.wake_supervisor();
+        }
+    }
+
     /// Stops claiming, and returns the source for the caller to drop after the lock.
     pub(super) fn stop(&mut self) -> Option<Source<T, K>> {
         // The supervisor first: if the caller blocks next, the task that it woke last may be stranded.
@@ -281,13 +289,24 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
             state.slots[slot].job = Some(job.clone());
             state.set_busy(slot, true);
             state.peak = state.peak.max(state.busy);
-            let wanted = self.settings.workers_for(state.busy, self.threads.is_some());
-            if state.target < wanted {
-                state.target = wanted;
-                state.wake_supervisor();
+            // A task has grown the pool before its claim. Only a race of many claims leaves no spare worker.
+            if self.threads.is_some() || state.busy >= state.target {
+                state.grow_to(self.settings.workers_for(state.busy, self.threads.is_some()));
             }
             true
         })
+    }
+
+    /// Returns whether the workers are tasks, and the limit allows more than those that start at once.
+    pub(super) fn grows_before_claims(&self) -> bool {
+        self.threads.is_none() && self.settings.concurrency > PIPELINE_DEPTH
+    }
+
+    /// Grows a pool of tasks as if one more were busy. That wakes the supervisor, so the worker must [yield](lifo).
+    pub(super) fn grow_before_claim(&self, state: &mut State<T, K>) {
+        if self.grows_before_claims() {
+            state.grow_to(self.settings.workers_for(state.busy + 1, false));
+        }
     }
 
     /// Stops claiming. Idle workers exit, and running handlers continue. The first error becomes the runner's result.

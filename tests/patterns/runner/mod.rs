@@ -1,5 +1,6 @@
 //! The runner, on the manual clock.
 
+mod backlogs;
 mod faults;
 mod handlers;
 mod simulation;
