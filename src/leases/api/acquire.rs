@@ -61,6 +61,9 @@ use crate::timers::Timeout;
 /// You can drop a request at any time. It leaves the queue, and a lease that it was just granted passes to the next
 /// waiter.
 ///
+/// Create it [outside a `select!` loop](crate::docs::mistakes#select-loops), or it loses its place in each turn.
+/// A drop also withdraws a remote request, so a loop that turns faster than a round trip never wins even a free key.
+///
 /// # Panics
 ///
 /// Panics if polled after it has completed.

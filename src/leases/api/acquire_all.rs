@@ -37,6 +37,10 @@ const OVERRUNS_MAX: u32 = 16;
 ///
 /// Dropping the request releases the leases that it has acquired so far, and leaves the queue.
 ///
+/// Create it [outside a `select!` loop](crate::docs::mistakes#select-loops). If the loop also receives
+/// [ends](crate::Leases::ends), each drop releases a key, whose end completes that branch. Such a loop spins without
+/// yielding, and starves the other tasks of its thread. A remote request also needs its [round trips](Acquire#cancel-safety).
+///
 /// # Panics
 ///
 /// Panics if polled after it has completed.
@@ -129,6 +133,10 @@ impl<K: Key> AcquireAll<K> {
 
 /// A request for a fixed number of leases on distinct keys. Created by
 /// [`Holder::acquire_array`](crate::Holder::acquire_array), and otherwise like [`AcquireAll`].
+///
+/// # Cancel safety
+///
+/// See [`AcquireAll`](AcquireAll#cancel-safety).
 #[must_use = "a request is sent when it is awaited or waited for"]
 pub struct AcquireArray<K: Key, const N: usize> {
     all: AcquireAll<K>,

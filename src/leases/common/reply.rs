@@ -9,8 +9,12 @@ use core::time::Duration;
 use crate::sync::block_on::{block_on, block_until};
 use crate::sync::time;
 
-/// A future for the result of an operation that has already started. Await it, [wait](Self::wait) for it, or drop it:
-/// dropping does not cancel the operation.
+/// A future for the result of an operation that has already started. Await it, [wait](Self::wait) for it, or drop it.
+///
+/// # Cancel safety
+///
+/// Dropping a reply discards the result, and does not cancel the operation. Each call starts another operation, so make the
+/// call outside a `select!` loop, and poll `&mut reply` in it.
 ///
 /// # Example
 ///

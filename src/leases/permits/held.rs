@@ -113,6 +113,10 @@ macro_rules! lease_methods {
             /// # Errors
             ///
             /// [`Lost`] if the work was cancelled.
+            ///
+            /// # Cancel safety
+            ///
+            /// Dropping the future drops the work, but does not release the lease.
             pub async fn run<T>(
                 &mut self,
                 work: impl AsyncFnOnce(&mut Self) -> T,

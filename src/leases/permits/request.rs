@@ -320,7 +320,8 @@ macro_rules! request {
         ///
         /// # Cancel safety
         ///
-        /// Dropping the request leaves the queue, and passes on anything that it was granted.
+        /// Dropping the request leaves the queue, and passes on anything that it was granted. Like an
+        /// [`Acquire`](Acquire#cancel-safety), create it outside a `select!` loop, especially if it is remote.
         ///
         /// # Panics
         ///

@@ -77,12 +77,15 @@ impl<K: Key, T> Hold<K, T> {
 /// A request for the next item: await it in a task, or [wait](Self::wait) for it in a thread. Created by
 /// [`Worker::next`](super::Worker::next).
 ///
-/// Waiting threads and tasks share one FIFO queue. During a backlog of more than a hundred items, an awaited request
+/// Waiting threads and tasks share one FIFO queue. While items are ready, an awaited request
 /// may yield to the executor once, unless its timeout is zero.
 ///
 /// # Cancel safety
 ///
 /// You can drop a request at any time. An item reserved for it goes to the next worker, and no attempt is counted.
+///
+/// During a backlog, up to every second request yields before it claims an item. So a biased `select!` over two queues
+/// can serve the second while the first has ready items. Use one queue with [priorities](super::PushOptions::priority) instead.
 ///
 /// # Panics
 ///
@@ -345,6 +348,7 @@ impl<K: Key, T> fmt::Debug for Next<K, T> {
 /// # Cancel safety
 ///
 /// You can drop a request at any time. Items reserved for it go to the next worker, and no attempt is counted.
+/// Like [`Next`](Next#cancel-safety), it can yield while items are ready.
 ///
 /// # Panics
 ///

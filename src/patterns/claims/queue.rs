@@ -416,6 +416,11 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// To stop early, a worker drops its claim. That item is returned with the others, and no attempt is counted. To
     /// force a worker to give up its claims, [end](Worker::end) it.
     ///
+    /// # Cancel safety
+    ///
+    /// The queue shuts down even if the reply is dropped. The items leave it only in the poll that returns them, so another
+    /// call of `drain` gets them.
+    ///
     /// # Example
     ///
     /// ```

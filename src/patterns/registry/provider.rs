@@ -126,6 +126,10 @@ impl<K: Key, V: Send + Sync + 'static> Provider<K, V> {
 ///
 /// You can drop a request at any time. It leaves the queue, and the value is dropped.
 ///
+/// Across processes, create it [outside a `select!` loop](crate::docs::mistakes#select-loops). The grantor announces
+/// a grant at once, so watchers can see a request that was dropped before its response arrived. A loop that turns faster than a
+/// round trip never wins.
+///
 /// # Panics
 ///
 /// Panics if polled after it has completed.
