@@ -309,4 +309,35 @@ impl<K: Key> KeyedRwLock<K> {
     pub fn grow_index(&self) {
         self.0.holder().leases().grow_index();
     }
+
+    /// Makes the index return to its first level, for models.
+    #[doc(hidden)]
+    pub fn return_index(&self) {
+        self.0.holder().leases().return_index();
+    }
+}
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle, leasehold_tiny))))]
+mod tests {
+    use super::{Inner, KeyedLock, KeyedRwLock};
+
+    /// Locks have no sweeper, and their public API does not show the level.
+    fn returns_after_a_burst<G>(lock: &Inner<u64>, try_lock: impl Fn(u64) -> Option<G>) {
+        let state = || format!("{:?}", lock.holder().leases());
+        let mut guards = Vec::from_iter((0..10_000).rev().map(|key| try_lock(key).unwrap()));
+        assert!(state().contains("index_level: 1"), "{}", state());
+
+        guards.drain(..10_000 - 20);
+        (0..150_000).for_each(|n| drop(try_lock(20 + n % 100).unwrap()));
+        assert!(state().contains("index_level: 0"), "{}", state());
+        assert!((0..20).all(|key| try_lock(key).is_none()));
+    }
+
+    #[test]
+    fn locks_return_to_the_first_level_of_their_index() {
+        let lock = KeyedLock::<u64>::new();
+        returns_after_a_burst(&lock.0, |key| lock.try_lock(key));
+        let lock = KeyedRwLock::<u64>::new();
+        returns_after_a_burst(&lock.0, |key| lock.try_write(key));
+    }
 }

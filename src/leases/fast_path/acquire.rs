@@ -60,7 +60,7 @@ pub(crate) fn start<K: Key, const IS_LOCK: bool>(
     key: K,
 ) -> Started<K> {
     let Some(index) = &holder.leases.index else { return start_without_index(holder, key) };
-    match NonZeroUsize::new(index.newest()) {
+    match NonZeroUsize::new(index.active()) {
         None => start_on::<K, IS_LOCK>(holder, key, 0),
         Some(level) => start_grown::<K, IS_LOCK>(holder, key, level),
     }

@@ -35,7 +35,7 @@ use crate::sync::std_arc::Arc;
 pub(crate) enum NotQueued {
     /// The key may be free now, or a request for it is between its cell and its grant. The caller tries again.
     NoOccupant,
-    /// The key's newest cells are taken, or it has its count raised, or another key has the tag. The caller uses the backend.
+    /// The key's active line is full, or it has its count raised, or another key has the tag. The caller uses the backend.
     NoRoom,
     /// The request does not queue, and this holder has the key.
     Held(Arc<str>),

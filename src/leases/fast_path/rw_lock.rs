@@ -30,7 +30,7 @@ pub(crate) fn start<K: Key>(
     let reads = role != Role::Exclusive;
     index.prefetch_token(hash);
     let slot = holder.claim_slot();
-    let Some((cell, token)) = index.enter_newest(hash, slot.address(), reads) else {
+    let Some((cell, token)) = index.enter_active(hash, slot.address(), reads) else {
         return start_in_pool(ClaimedSlot { slot, holder }, key, hash, role);
     };
     let lease = LeaseCell::with(Grant::Apart(Apart::Lock(IndexedLock::new(token, cell, reads))));

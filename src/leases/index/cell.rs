@@ -98,14 +98,15 @@ impl Claim {
 
     /// Returns how many of some cells have an occupant that [conflicts](Self::conflicts_with). A writer's own cell does.
     #[inline(always)]
-    pub(super) fn conflicts_in(self, cells: &[AtomicU64]) -> usize {
-        cells.iter().filter(|cell| self.conflicts_with(inspect(cell))).count()
+    pub(super) fn conflicts_in(self, cells: &[AtomicU64]) -> u8 {
+        // A sum of bytes takes one instruction less per cell than `count`.
+        cells.iter().map(|cell| u8::from(self.conflicts_with(inspect(cell)))).sum()
     }
 
     /// Takes a cell if it is empty. Otherwise returns its bits.
     #[inline(always)]
     pub(super) fn take(self, cell: &AtomicU64) -> Result<Cell, u64> {
-        // SeqCst: comes before the request reads the key's other cells, its counts and the newest level. Relaxed on failure.
+        // SeqCst: comes before the request reads the key's other cells, its counts and the active level. Relaxed on failure.
         cell.compare_exchange(0, self.0, Ordering::SeqCst, Ordering::Relaxed)?;
         seq_cst();
         Ok(Cell::of(cell))

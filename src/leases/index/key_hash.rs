@@ -18,6 +18,13 @@ impl KeyHash {
     pub(super) fn position(self, lines: usize) -> usize {
         self.0 as usize & (lines - 1)
     }
+
+    /// Returns `true` for about one in `n` grants, whether their keys recur or not. It needs no shared counter.
+    #[inline(always)]
+    pub(super) fn is_one_in(self, n: usize, token: u64) -> bool {
+        // Fibonacci hashing. With a remainder, a key that gets every second token might never be chosen.
+        self.0.wrapping_add(token as u32).wrapping_mul(0x9e37_79b9) <= u32::MAX / n as u32
+    }
 }
 
 /// The line in which a request has raised the count: `[level + 1 | position 19]`. It is never 0.

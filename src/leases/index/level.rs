@@ -20,6 +20,8 @@ pub(super) const LINES: [usize; 5] = if IS_MODEL {
     [1 << 11, 1 << 13, 1 << 15, 1 << 17, 1 << LINE_BITS]
 };
 const _: () = assert!(LINES[0] >= GROUP, "the dues of a level cover whole groups");
+/// Whether the levels are so small that tests grow the index and return it within a few requests.
+pub(super) const IS_SMALL: bool = IS_MODEL || cfg!(any(leasehold_tiny, miri));
 /// The lines that stand for a whole level. Hashes are uniform, so any will do.
 const SAMPLE: usize = 512;
 

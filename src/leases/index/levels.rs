@@ -1,43 +1,52 @@
-//! The index of held keys: one level at first, and a larger one whenever the newest is full. Nothing moves when it grows.
+//! The index of held keys. It adds a larger level whenever the *active* one is full, and returns to the first level once
+//! few keys are held. Nothing moves in either case.
 //!
 //! | step | a request for a cell ([`Index::enter`]) | a request for the table ([`Index::count`]) |
 //! |---|---|---|
-//! | 1 | takes a cell of the key's line on the newest level | raises the count of that line |
-//! | 2 | backs off if there is a newer level by now | the same |
+//! | 1 | takes a cell of the key's line on the active level | raises the count of that line |
+//! | 2 | backs off if another level is active by now | the same |
 //! | 3 | reads the line's other cells and its count | reads [its cells](Index::matching_cells) |
-//! | 4 | reads the key's older lines too, unless its class has *drained* from them | the same |
-//! | 5 | marks the classes that those lack as drained | |
+//! | 4 | reads the key's lines on the other levels, unless the line's marks rule them out | the same |
+//! | 5 | may update those marks | |
 //!
-//! Steps 1 to 4 are sequentially consistent, so of two requests for one key at least one sees the other. By step 2, an
-//! outgrown level only drains, so a mark stays true. `docs/internals/index.md` has the argument.
+//! Steps 1 to 4 are sequentially consistent. Of two requests for one key, the one that takes step 2 later finds the other.
+//! `docs/internals/index.md` proves that no mark hides it.
 
 use core::iter;
-use core::ptr::NonNull;
+use core::ptr::{self, NonNull};
+
+use crossbeam_utils::CachePadded;
 
 use super::cell::{self, Cell, Claim, has_tag, inspect, peek};
 use super::dues::{NEVER, SCANS_PER_TERM, round_down};
 use super::key_hash::{Counted, KeyHash};
-use super::level::{Batch, LINES, Level};
+use super::level::{Batch, IS_SMALL, LINES, Level};
+use super::level_word::{LevelWord, Levels};
 use super::line::{Classes, Line, capacity};
+use super::survey::{GRANTS_PER_SAMPLE, Survey, Verdict};
+use super::upkeep::{Upkeep, UpkeepFlag};
 use crate::counters::measures::Measures;
 use crate::counters::stripes::Stripes;
 use crate::id::Token;
 use crate::key::hasher::DefaultHashBuilder;
-use crate::mem::prefetch::prefetch_for_write;
-use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::mem::prefetch::{prefetch, prefetch_for_write};
+use crate::sync::IS_MODEL;
+use crate::sync::atomic::Ordering;
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_atomic::AtomicBool as Hint;
-use crate::sync::{IS_MODEL, seq_cst};
 use crate::table::store::hash::Hash;
+use crate::threads::fork;
 use crate::timers::queue::Timers;
 
 /// One in so many requests that find their line full samples the level.
 const SAMPLE_EVERY: u64 = if cfg!(any(leasehold_tiny, miri)) { 4 } else { 32 };
+/// A return or a recheck fetches so many lines ahead, so that its cache misses overlap.
+const PREFETCH_AHEAD: usize = 8;
 
 /// Where a request is going to take its cell.
 #[derive(Clone, Copy)]
 pub(crate) struct Spot<'a> {
-    /// The level that was the newest, and its number.
+    /// The level that was active, and its number.
     level: &'a Level,
     number: usize,
     hash: KeyHash,
@@ -50,8 +59,7 @@ pub(crate) struct Spot<'a> {
 #[repr(C)]
 pub(crate) struct Index {
     hasher: DefaultHashBuilder,
-    /// The number of the level in which requests take their cells. It only rises, and only to a level that exists.
-    newest: AtomicU64,
+    levels: LevelWord,
     /// Parts of the table, which the owner of the index keeps alive.
     stripes: NonNull<Stripes>,
     measures: NonNull<Measures>,
@@ -60,6 +68,15 @@ pub(crate) struct Index {
     further: [OnceBox<Level>; LINES.len() - 1],
     /// Whether a scan has begun and not ended.
     is_scanning: Hint,
+    /// Kept apart from the fields above, which every request reads.
+    returns: Box<CachePadded<Returns>>,
+}
+
+/// The state that leads an index back to its first level.
+#[derive(Default)]
+struct Returns {
+    flag: UpkeepFlag,
+    survey: Survey,
 }
 
 // SAFETY: the pointers stand for references to values that are `Sync`, and for boxes of atomics.
@@ -74,21 +91,26 @@ impl Index {
     pub(crate) unsafe fn new(stripes: &Stripes, measures: &Measures, timers: &Timers) -> Self {
         Self {
             hasher: DefaultHashBuilder::default(),
-            newest: AtomicU64::new(0),
+            levels: LevelWord::default(),
             stripes: stripes.into(),
             measures: measures.into(),
             timers: timers.into(),
             first: Level::new(0),
             further: Default::default(),
             is_scanning: Default::default(),
+            returns: Box::default(),
         }
     }
 
-    /// Returns the number of the newest level, which is how often the index has grown.
     #[inline(always)]
-    pub(crate) fn newest(&self) -> usize {
-        // SeqCst: pairs with `grow_after`. A request that misses a level has written before any request there.
-        self.newest.load(Ordering::SeqCst) as usize
+    pub(crate) fn levels(&self) -> Levels {
+        self.levels.get()
+    }
+
+    /// Returns the number of the level on which requests take their cells.
+    #[inline(always)]
+    pub(crate) fn active(&self) -> usize {
+        self.levels.get().active()
     }
 
     #[inline(always)]
@@ -118,7 +140,7 @@ impl Index {
     #[cold]
     #[inline(never)]
     fn locate_further(&self, cell: Cell) -> (&Level, usize) {
-        let mut levels = (1..=self.newest()).rev().map(|number| self.level(number));
+        let mut levels = (1..=self.levels().top()).rev().map(|number| self.level(number));
         let found = levels.find_map(|level| Some((level, level.position_of(cell)?)));
         found.expect("a thread that knows a cell knows its level")
     }
@@ -146,7 +168,7 @@ impl Index {
         prefetch_for_write(self.first_line(hash.position(LINES[0])));
     }
 
-    /// Returns a key's spot on a level that was the newest. Starts to fetch it, which then overlaps with reading the clock.
+    /// Returns a key's spot on a level that was active. Starts to fetch it, which then overlaps with reading the clock.
     /// `scans`: the lease will ask for a scan.
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn spot(&self, number: usize, hash: KeyHash, scans: bool) -> Spot<'_> {
@@ -179,8 +201,8 @@ pub(crate) enum Access {
 impl Index {
     /// Takes a cell for the roster slot at an address, and draws a token.
     ///
-    /// Returns `None` if the key's line is full, if another request may have the same key, or if the index has grown
-    /// meanwhile.
+    /// Returns `None` if the key's line is full, if another request may have the same key, or if the active level has
+    /// changed meanwhile.
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn enter(
         &self,
@@ -194,10 +216,10 @@ impl Index {
         let Spot { level, number, hash, first_line: line, .. } = spot;
         let claim = Claim::new(hash, address, access == Access::Shared);
 
-        // An empty line of an index that has not grown is the common case, and takes steps 1 to 3 here.
+        // An empty, unmarked line of the first level is the common case, and takes steps 1 to 3 here, in that order.
         let cell = if number == 0 {
             match claim.take(&line.cells()[0]) {
-                Ok(cell) if self.newest() as u64 | line.beside_first() == 0 => cell,
+                Ok(cell) if self.active() as u64 | line.beside_first() == 0 => cell,
                 Ok(cell) => self.confirm_first(cell, hash, claim)?,
                 // Taking another cell would only make that request back off too.
                 Err(found) if claim.conflicts_with(found) => return None,
@@ -208,19 +230,23 @@ impl Index {
         };
 
         // Steps 3 and 4 have acquired the draws of all earlier leases on the key.
-        Some((cell, line.draw()))
+        let token = line.draw();
+        if number != 0 && !IS_MODEL && hash.is_one_in(GRANTS_PER_SAMPLE, token.get()) {
+            self.return_if_sparse();
+        }
+        Some((cell, token))
     }
 
     /// Like [`enter`](Self::enter), for a reader or writer, which reads no clock and asks for no scan.
     #[inline(always)]
-    pub(crate) fn enter_newest(
+    pub(crate) fn enter_active(
         &self,
         hash: KeyHash,
         address: usize,
         reads: bool,
     ) -> Option<(Cell, Token)> {
         let access = if reads { Access::Shared } else { Access::Exclusive };
-        match self.newest() {
+        match self.active() {
             0 => self.enter(self.spot(0, hash, false), address, access),
             _ => self.enter_grown(hash, address, access),
         }
@@ -229,7 +255,7 @@ impl Index {
     #[cold]
     #[inline(never)]
     fn enter_grown(&self, hash: KeyHash, address: usize, access: Access) -> Option<(Cell, Token)> {
-        self.enter(self.spot(self.newest(), hash, false), address, access)
+        self.enter(self.spot(self.active(), hash, false), address, access)
     }
 
     #[cold]
@@ -240,7 +266,7 @@ impl Index {
 
     #[cfg_attr(not(debug_assertions), inline(always))]
     fn take_any(&self, number: usize, line: &Line, hash: KeyHash, claim: Claim) -> Option<Cell> {
-        // 1. Take a cell on the newest level.
+        // 1. Take a cell on the active level.
         let cell = line.take(number, claim)?;
         self.confirm(number, line, cell, hash, claim)
     }
@@ -261,18 +287,29 @@ impl Index {
         hash: KeyHash,
         claim: Claim,
     ) -> Option<Cell> {
-        // 2. A request on a newer level may have read this line before the cell was taken.
-        let is_newest = self.newest() == number;
+        // 2. A request on another level may have read this line before the cell was taken.
+        let levels = self.levels();
+        let is_active = levels.active() == number;
 
         // 3. Look for the key in this line. A writer conflicts with its own cell.
         let summary = line.summary();
-        let is_alone = claim.conflicts_in(line.cells()) == usize::from(!claim.reads())
+        let is_alone = claim.conflicts_in(line.cells()) == u8::from(!claim.reads())
             && !summary.counted().contains(hash);
 
-        // 4. Look for it in the older ones.
-        let has_drained = number == 0 || summary.drained().contains(hash);
-        if is_newest && is_alone && (has_drained || self.is_free_below(number, hash, claim)) {
-            return Some(cell);
+        // 4. Look for it on the other levels.
+        if is_active && is_alone {
+            let is_free = if number == 0 {
+                summary.above() == Classes::NONE || self.is_free_above(levels.top(), hash, claim)
+            } else if summary.drained().contains(hash) {
+                // The mark may be older than a return, which has let the class back onto the first level.
+                !levels.has_returned()
+                    || self.first_line(hash.position(LINES[0])).is_free_for(hash, claim)
+            } else {
+                self.is_free_below(number, hash, claim)
+            };
+            if is_free {
+                return Some(cell);
+            }
         }
         // SAFETY: this thread has just taken the cell.
         unsafe { cell.clear() };
@@ -282,19 +319,17 @@ impl Index {
     /// Returns whether no level before `number` can have a conflicting request, and takes step 5.
     #[inline(never)]
     fn is_free_below(&self, number: usize, hash: KeyHash, claim: Claim) -> bool {
-        let mut drained = Classes(!0);
+        let mut drained = Classes::ALL;
         for older in 0..number {
             let line = self.level(older).line(hash);
             let classes = line.classes();
-            if classes.contains(hash)
-                && (claim.conflicts_in(line.cells()) > 0 || line.summary().counted().contains(hash))
-            {
+            if classes.contains(hash) && !line.is_free_for(hash, claim) {
                 return false;
             }
             drained.0 &= !classes.0;
         }
 
-        // 5. Those lines were read after they were outgrown, so a class that they lack cannot come back.
+        // 5. Those lines were read after they were outgrown, so only a return can bring back a class that they lack.
         let line = self.level(number).line(hash);
         if drained.0 & !line.summary().drained().0 != 0 {
             line.mark_drained(drained);
@@ -302,15 +337,39 @@ impl Index {
         true
     }
 
-    /// Returns the lines that may have a key, from the newest to the oldest.
+    /// Returns whether no upper level can have a conflicting request, and takes step 5.
+    #[inline(never)]
+    fn is_free_above(&self, top: usize, hash: KeyHash, claim: Claim) -> bool {
+        let line = self.first.line(hash);
+        let above = line.summary().above();
+        if above.contains(hash) {
+            for number in 1..=top {
+                if !self.level(number).line(hash).is_free_for(hash, claim) {
+                    return false;
+                }
+            }
+        }
+
+        // 5. The marks stand for many upper lines, so only few requests read them all.
+        if hash.is_one_in(grants_per_recheck(above, top), line.draws()) {
+            self.recheck_above(hash.position(LINES[0]));
+        }
+        true
+    }
+
+    /// Returns the lines that may have a key, from the top down. The last is always that of the first level.
     #[cfg_attr(not(debug_assertions), inline(always))]
     fn lines_of(&self, hash: KeyHash) -> impl Iterator<Item = &Line> {
-        let mut levels = self.newest() + 1;
+        // The marks are read second, as a return sets them first.
+        let levels = self.levels();
+        let may_be_above = levels.top() > 0
+            && (levels.active() > 0 || self.first.line(hash).summary().above().contains(hash));
+        let mut remaining = if may_be_above { levels.top() + 1 } else { 1 };
         iter::from_fn(move || {
-            levels = levels.checked_sub(1)?;
-            let line = self.level(levels).line(hash);
-            if levels > 0 && line.summary().drained().contains(hash) {
-                levels = 0;
+            remaining = remaining.checked_sub(1)?;
+            let line = self.level(remaining).line(hash);
+            if remaining > 1 && line.summary().drained().contains(hash) {
+                remaining = 1;
             }
             Some(line)
         })
@@ -318,7 +377,7 @@ impl Index {
 
     /// Returns whether a request that [`enter`](Self::enter) has rejected, and whose tag is in no cell, should try again.
     pub(crate) fn has_room(&self, hash: KeyHash) -> bool {
-        let number = self.newest();
+        let number = self.active();
         self.level(number).line(hash).free_cell(number).is_some()
             && !self.lines_of(hash).any(|line| line.summary().counted().contains(hash))
     }
@@ -326,7 +385,7 @@ impl Index {
     /// Returns whether so many keys are held that a cell with a key's tag may well have another key.
     pub(crate) fn is_crowded(&self, hash: KeyHash) -> bool {
         let position = hash.position(LINES[0]);
-        self.newest() > 0
+        self.active() > 0
             || self.first_line(position).keys() + self.first_line(position ^ 1).keys() > 1
     }
 }
@@ -339,13 +398,13 @@ impl Index {
     pub(crate) fn count(&self, hash: KeyHash) -> Counted {
         self.grow_if_full(hash);
         loop {
-            // 1. Raise the count on the newest level.
-            let number = self.newest();
+            // 1. Raise the count on the active level.
+            let number = self.active();
             let level = self.level(number);
             level.line(hash).count(hash);
 
-            // 2. A newer level may have marked the key's class as drained before that, and would ignore the count.
-            if self.newest() == number {
+            // 2. If another level is active by now, its marks may rule this line out, and requests would miss the count.
+            if self.active() == number {
                 return Counted::new(number, level.position(hash));
             }
             level.line(hash).uncount();
@@ -370,12 +429,12 @@ impl Index {
     #[inline(always)]
     pub(crate) fn first_match(&self, hash: KeyHash) -> Option<Cell> {
         let cell = &self.first_line(hash.position(LINES[0])).cells()[0];
-        if has_tag(peek(cell), hash) { Some(Cell::of(cell)) } else { self.oldest_match(hash) }
+        if has_tag(peek(cell), hash) { Some(Cell::of(cell)) } else { self.lowest_match(hash) }
     }
 
-    /// Prefers the oldest level, as a cell on a newer one may have a request that backs off.
+    /// Prefers the lowest level, as after a growth a cell on the top may have a request that backs off.
     #[inline(never)]
-    fn oldest_match(&self, hash: KeyHash) -> Option<Cell> {
+    fn lowest_match(&self, hash: KeyHash) -> Option<Cell> {
         let mut found = None;
         for line in self.lines_of(hash) {
             found = line.cells().iter().find(|cell| has_tag(peek(cell), hash)).or(found);
@@ -409,14 +468,14 @@ impl Index {
 // ---- growth -----------------------------------------------------------------------------------------
 
 impl Index {
-    /// Adds a level if a key's line is full, and the newest level is too. Any decision is safe, so models make their own.
+    /// Grows if a key's line is full, and the active level is too. Any decision is safe, so models make their own.
     fn grow_if_full(&self, hash: KeyHash) {
         if IS_MODEL {
             return;
         }
         // This differs from request to request, also for one key, and needs no shared counter.
         let lot = self.first.line(hash).draws().wrapping_add(hash.tag().into());
-        let number = self.newest();
+        let number = self.active();
         let level = self.level(number);
         let samples = lot % SAMPLE_EVERY == 0 && number < self.further.len();
         if samples && level.line(hash).keys() >= capacity(number) && level.is_full(number) {
@@ -424,13 +483,98 @@ impl Index {
         }
     }
 
-    /// Adds the level after one that is not the last. Any number of threads may do so, and none waits for another.
+    /// Makes the top active, after adding a level if `number` is the top. Any number of threads may do so, and none waits
+    /// for another.
     #[cold]
     pub(crate) fn grow_after(&self, number: usize) {
-        self.further[number].get_or_init(|| Level::new(number + 1));
-        // SeqCst: publishes the level, and pairs with the load in `newest`.
-        self.newest.fetch_max(number as u64 + 1, Ordering::SeqCst);
-        seq_cst();
+        // The last level has no successor.
+        let Some(next) = self.further.get(number) else { return };
+        next.get_or_init(|| Level::new(number + 1));
+        // For the upkeep flag, which only an index that has grown uses.
+        fork::watch();
+        self.levels.grow_to(number + 1);
+    }
+}
+
+// ---- returns ----------------------------------------------------------------------------------------
+
+impl Index {
+    /// Takes a sample, and returns to the first level if few keys were held for a whole survey.
+    #[cold]
+    #[inline(never)]
+    fn return_if_sparse(&self) {
+        let Some(upkeep) = self.returns.flag.try_take() else { return };
+        let top = self.active();
+        if top == 0 {
+            // Another request has completed the survey.
+            return;
+        }
+        let mut levels = [&self.first; LINES.len()];
+        for (number, level) in levels[..=top].iter_mut().enumerate() {
+            *level = self.level(number);
+        }
+        if self.returns.survey.sample(&levels[..=top], &upkeep) == Verdict::Return {
+            self.return_to_first(&upkeep);
+        }
+    }
+
+    /// Returns to the first level without a survey, unless another thread has the upkeep flag.
+    #[cfg(any(leasehold_loom, fuzzing))]
+    pub(crate) fn try_return(&self) {
+        if let Some(upkeep) = self.returns.flag.try_take() {
+            self.return_to_first(&upkeep);
+        }
+    }
+
+    fn return_to_first(&self, _: &Upkeep<'_>) {
+        // 1. Mark every class. Requests are still granted on the top, so none can be ruled out yet.
+        for line in self.first.lines.iter() {
+            prefetch_for_write(ptr::from_ref(line).wrapping_add(PREFETCH_AHEAD));
+            line.mark_all_above();
+        }
+
+        // 2. A request that finds the first level active also finds the marks.
+        self.levels.return_to_first();
+    }
+
+    /// Unmarks the classes that have left the upper levels, in one line of the first level.
+    #[cold]
+    fn recheck_above(&self, position: usize) {
+        // 1. Keep returns out. A growth may still add keys above, but the marks then count only after the next return.
+        let Some(_upkeep) = self.returns.flag.try_take() else { return };
+
+        // 2. Read all upper lines for this one. The top may have risen since the caller read it.
+        let first_line = self.first_line(position);
+        let mut gone = first_line.summary().above();
+        for number in 1..=self.levels().top() {
+            let lines = &self.level(number).lines;
+            for step in 0..lines.len() / LINES[0] {
+                let line = &lines[position + step * LINES[0]];
+                prefetch(ptr::from_ref(line).wrapping_add(PREFETCH_AHEAD * LINES[0]));
+                gone.0 &= !line.classes().0;
+                if gone == Classes::NONE {
+                    return;
+                }
+            }
+        }
+
+        // 3. Clear the marks while the flag is still held.
+        first_line.unmark_above(gone);
+    }
+}
+
+/// Returns how many grants in a marked line of the first level share one recheck.
+fn grants_per_recheck(above: Classes, top: usize) -> usize {
+    if IS_MODEL {
+        1
+    } else if IS_SMALL || cfg!(fuzzing) {
+        2
+    } else if above == Classes::ALL {
+        // The first recheck after a return usually clears all marks.
+        16
+    } else {
+        // A key has stayed above, and may stay for good. This costs each grant a third of a line at most.
+        (4 * LINES[top] / LINES[0]).max(64)
     }
 }
 
@@ -500,7 +644,7 @@ impl Index {
         // Relaxed: one thread scans at a time.
         let was_forked = self.is_scanning.swap(true, Ordering::Relaxed);
         let mut next = NEVER;
-        for number in 0..=self.newest() {
+        for number in 0..=self.levels().top() {
             let level = self.level(number);
             if was_forked {
                 // The parent's scan has reset dues, and has not visited their cells in this process.

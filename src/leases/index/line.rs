@@ -24,6 +24,9 @@ pub(super) fn capacity(level: usize) -> usize {
 pub(super) struct Classes(pub(super) u16);
 
 impl Classes {
+    pub(super) const NONE: Self = Self(0);
+    pub(super) const ALL: Self = Self(!0);
+
     #[inline(always)]
     fn of_tag(tag: u8) -> Self {
         Self(1 << (tag % 16))
@@ -35,12 +38,15 @@ impl Classes {
     }
 }
 
-/// A snapshot of what a line knows of keys outside its cells: `[count 32 | counted 16 | drained 16]`.
+/// A snapshot of what a line knows of keys outside its cells: `[count 32 | counted 16 | marks 16]`.
+///
+/// The marks mean [`above`](Self::above) on the first level, and [`drained`](Self::drained) on the others.
 #[derive(Clone, Copy)]
 pub(super) struct Summary(u64);
 
 impl Summary {
     const COUNTED_SHIFT: u32 = 16;
+    const MARKS: u64 = Classes::ALL.0 as u64;
     /// One in the count of the requests and leases that use the table.
     const ONE: u64 = 1 << 32;
 
@@ -50,7 +56,13 @@ impl Summary {
         Classes((self.0 >> Self::COUNTED_SHIFT) as u16)
     }
 
-    /// Returns the classes that have left all older levels for good.
+    /// Returns the classes that an upper level may still have. This holds only while the first level is active.
+    #[inline(always)]
+    pub(super) fn above(self) -> Classes {
+        Classes(self.0 as u16)
+    }
+
+    /// Returns the classes that have left all lower levels. They can come back only to the first, after a return.
     #[inline(always)]
     pub(super) fn drained(self) -> Classes {
         Classes(self.0 as u16)
@@ -83,9 +95,16 @@ impl Line {
     }
 
     /// Returns a free cell of a line on a level, as a hint.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn free_cell(&self, level: usize) -> Option<&AtomicU64> {
-        self.words[..capacity(level)].get(self.taken().trailing_ones() as usize)
+        // Count the taken cells before the first free one. Without branches, which would be unpredictable.
+        let mut all_taken = TAKEN;
+        let mut position = 0;
+        for cell in self.cells() {
+            all_taken &= peek(cell);
+            position += all_taken / TAKEN;
+        }
+        self.words[..capacity(level)].get(position as usize)
     }
 
     /// Takes a free cell. Returns `None` if there is none, or if another request for the key has just taken it.
@@ -103,7 +122,7 @@ impl Line {
 
     #[inline(always)]
     pub(super) fn summary(&self) -> Summary {
-        // SeqCst: pairs with the CAS in `count`, and acquires what came before `uncount` and `mark_drained`.
+        // SeqCst: pairs with the CAS in `count`, and acquires what came before `uncount` or a change of the marks.
         Summary(self.summary.load(Ordering::SeqCst))
     }
 
@@ -128,9 +147,32 @@ impl Line {
         classes
     }
 
-    /// Records that no older level has keys of some classes.
+    /// Returns whether no cell or count here may conflict with a request that has its cell on another level.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(super) fn is_free_for(&self, hash: KeyHash, claim: Claim) -> bool {
+        for cell in self.cells() {
+            if claim.conflicts_with(inspect(cell)) {
+                return false;
+            }
+        }
+        !self.summary().counted().contains(hash)
+    }
+
+    /// Records on the first level that the upper levels may have keys of any class.
+    pub(super) fn mark_all_above(&self) {
+        // Relaxed: the change of the active level follows, and publishes this.
+        self.summary.fetch_or(Summary::MARKS, Ordering::Relaxed);
+    }
+
+    /// Records on the first level that no upper level has keys of some classes.
+    pub(super) fn unmark_above(&self, classes: Classes) {
+        // Release: a request that skips the upper levels sees the work of the leases that were there.
+        self.summary.fetch_and(!u64::from(classes.0), Ordering::Release);
+    }
+
+    /// Records that no lower level has keys of some classes.
     pub(super) fn mark_drained(&self, classes: Classes) {
-        // Release: a request that skips the older levels sees the work of the leases that were there.
+        // Release: a request that skips the lower levels sees the work of the leases that were there.
         self.summary.fetch_or(classes.0.into(), Ordering::Release);
     }
 
@@ -138,7 +180,7 @@ impl Line {
     pub(super) fn count(&self, hash: KeyHash) {
         let class = u64::from(Classes::of_tag(hash.tag()).0) << Summary::COUNTED_SHIFT;
         let raise = |summary: u64| (summary | class).checked_add(Summary::ONE);
-        // SeqCst: comes before the request reads the newest level and the cells. Relaxed on failure.
+        // SeqCst: comes before the request reads the active level and the cells. Relaxed on failure.
         let raised = self.summary.cas_loop(Ordering::SeqCst, Ordering::Relaxed, raise);
         assert!(raised.is_ok(), "a line has fewer than 2^32 requests");
         seq_cst();
@@ -148,7 +190,7 @@ impl Line {
     pub(super) fn uncount(&self) {
         let lower = |summary: u64| {
             let is_last = summary < 2 * Summary::ONE;
-            Some(if is_last { Summary(summary).drained().0.into() } else { summary - Summary::ONE })
+            Some(if is_last { summary & Summary::MARKS } else { summary - Summary::ONE })
         };
         // Release: the next lease in a cell sees the work and the token of this one. Relaxed on failure.
         let _ = self.summary.cas_loop(Ordering::Release, Ordering::Relaxed, lower);

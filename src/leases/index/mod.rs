@@ -3,7 +3,9 @@
 //!
 //! | file | contents |
 //! |---|---|
-//! | `levels` | the index: taking a cell, raising a count, adding a level, and scans |
+//! | `levels` | the index: taking a cell, raising a count, growths and returns, and scans |
+//! | `level_word` | which level is active, and which is the top |
+//! | `survey`, `upkeep` | when to return to the first level; the flag that a return holds |
 //! | `level`, `line`, `cell` | an array of lines; one cache line of cells; the word that points to a lease |
 //! | `key_hash` | the parts of a hash |
 //! | `dues` | which lines a scan visits |
@@ -15,8 +17,11 @@ pub(super) mod dues;
 pub(super) mod key_hash;
 pub(super) mod lease;
 mod level;
+mod level_word;
 pub(super) mod levels;
 mod line;
 pub(super) mod lock;
 pub(super) mod queue;
 mod shelf;
+mod survey;
+mod upkeep;

@@ -21,7 +21,7 @@ impl World {
     }
 
     /// Like [`attempt`](Self::attempt), in the table.
-    fn attempt_in_table(&self) -> Racer<bool> {
+    pub(super) fn attempt_in_table(&self) -> Racer<bool> {
         let world = self.clone();
         let me = self.leases.holder("cid", LONGEST);
         Box::new(move || me.acquire(1).if_free().wait().map(|lease| world.work(lease)).is_ok())

@@ -3,6 +3,7 @@
 mod growth;
 mod queues;
 mod renewals;
+mod returns;
 mod rosters;
 mod rw_lock;
 mod waits;

@@ -8,6 +8,7 @@ use leasehold::KeyedRwLock;
 use leasehold::lock::{ReadGuard, WriteGuard};
 use loom::cell::UnsafeCell;
 
+use super::returns::{Course, DOWN_AND_UP, NEW_GROWTH, RETURN, Step};
 use crate::support::{Racer, explore};
 
 /// Loom reports any two accesses to the value that the lock does not order. It is the token of the last writer.
@@ -49,6 +50,16 @@ impl World {
     fn try_write(&self) -> Racer<bool> {
         let world = self.clone();
         Box::new(move || world.lock().try_write(1).inspect(|it| world.write(it)).is_some())
+    }
+
+    fn run(&self, steps: &[Step]) {
+        for step in steps {
+            match step {
+                Step::Grow => self.lock().grow_index(),
+                Step::Return => self.lock().return_index(),
+                Step::Other => drop(self.lock().try_write(2).unwrap()),
+            }
+        }
     }
 
     fn assert_free(&self) {
@@ -158,29 +169,68 @@ fn a_query_against_readers_that_change_cells() {
     });
 }
 
-/// Races a request with a growth and a second request, of which one is a reader.
-fn race_across_levels(first: fn(&World) -> Racer<bool>, second: fn(&World) -> Racer<bool>) {
+const GROWTH: Course = Course { before: &[], during: &[Step::Grow] };
+
+/// Races a request with a course and a second request, of which one is a reader.
+fn race_across_levels(
+    course: Course,
+    first: fn(&World) -> Racer<bool>,
+    second: fn(&World) -> Racer<bool>,
+) {
     explore(2, &["[true, true]", "[true, false]", "[false, true]"], move |outcomes| {
         let world = World::new();
-        let grower = world.clone();
+        world.run(course.before);
+        let other = world.clone();
         let second = second(&world);
-        let grow = Box::new(move || {
-            grower.lock().grow_index();
+        let change_level = Box::new(move || {
+            other.run(course.during);
             second()
         });
-        outcomes.reach(format!("{:?}", outcomes.race([first(&world), grow])));
+        outcomes.reach(format!("{:?}", outcomes.race([first(&world), change_level])));
         world.assert_free();
     });
 }
 
 #[test]
 fn a_reader_against_a_growth_and_a_writer() {
-    race_across_levels(World::try_read, World::try_write);
+    race_across_levels(GROWTH, World::try_read, World::try_write);
 }
 
 #[test]
 fn a_writer_against_a_growth_and_a_reader() {
-    race_across_levels(World::try_write, World::try_read);
+    race_across_levels(GROWTH, World::try_write, World::try_read);
+}
+
+#[test]
+fn a_reader_and_a_writer_across_a_return() {
+    race_across_levels(RETURN, World::try_read, World::try_write);
+    race_across_levels(RETURN, World::try_write, World::try_read);
+}
+
+#[test]
+fn a_reader_and_a_writer_across_a_new_growth() {
+    race_across_levels(NEW_GROWTH, World::try_read, World::try_write);
+    race_across_levels(NEW_GROWTH, World::try_write, World::try_read);
+}
+
+/// A reader passes the reader that stays above. A writer must still find each of them.
+#[test]
+fn two_readers_across_a_return_and_a_new_growth() {
+    explore(2, &["both"], |outcomes| {
+        let world = World::new();
+        world.run(DOWN_AND_UP.before);
+        let first = world.lock().try_read(1).unwrap();
+        let reader = world.clone();
+        let other = world.clone();
+        let read = move || reader.lock().try_read(1).unwrap();
+        let (second, ()) = outcomes.race_two(read, move || other.run(DOWN_AND_UP.during));
+        for guard in [first, second] {
+            assert!(!world.try_write()());
+            drop(guard);
+        }
+        world.assert_free();
+        outcomes.reach("both");
+    });
 }
 
 /// A reader ignores the reader on the older level, and must not mark its class as drained.
