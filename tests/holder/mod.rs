@@ -23,6 +23,7 @@ mod probes;
 mod queues;
 mod renewals;
 mod requests;
+mod returns;
 mod reuse;
 mod revoking;
 // That build has no other crates.

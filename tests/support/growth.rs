@@ -12,10 +12,18 @@ pub const FIRST_FILLER: u64 = 1 << 40;
 pub const GROWS_ONCE: u64 = if cfg!(leasehold_tiny) { 100 } else { 8_000 };
 pub const GROWS_FULLY: u64 = if cfg!(leasehold_tiny) { 1_000 } else { 500_000 };
 
-/// Returns how often the index has grown.
+/// Returns how many levels the index has added.
 pub fn growths<K: Key>(leases: &Leases<K>) -> usize {
-    let text = format!("{leases:?}");
-    text.split_once("index_growths: ").map_or(0, |(_, rest)| rest[..1].parse().unwrap())
+    digit_after("index_growths: ", &format!("{leases:?}"))
+}
+
+/// Returns the level of the index on which requests take their cells.
+pub fn active_level<K: Key>(leases: &Leases<K>) -> usize {
+    digit_after("index_level: ", &format!("{leases:?}"))
+}
+
+fn digit_after(label: &str, text: &str) -> usize {
+    text.split_once(label).map_or(0, |(_, rest)| rest[..1].parse().unwrap())
 }
 
 /// Acquires so many keys that no test uses otherwise.

@@ -69,6 +69,8 @@ choice! {
         AdvanceToEnd { of: u8, for_others: bool, offset: u8 },
         Owner(u8),
         Holdings,
+        // An index that has grown returns to its first level, or for one value in eight grows further. Any other grows.
+        ChangeLevel(u8),
         // These change the rest of the run, so they happen only for one value in sixteen.
         ReadEnds(u8),
         Close(u8),

@@ -19,6 +19,7 @@ pub use self::input::Input;
 use self::input::{Calls, Key, Kind, Op};
 use self::model::{Model, PERMITS, Request, Stage};
 use crate::support::Task;
+use crate::support::growth::active_level;
 use crate::support::schedules::ticks;
 
 /// Names and terms. The terms differ widely, so that some leases are short and others grow old.
@@ -29,13 +30,18 @@ const OPS_MAX: usize = 200;
 /// Performs the operations of the input, and panics where the model disagrees.
 pub fn run(input: &Input) {
     match input {
-        Input::Modelled(calls) => {
-            let mut run = Run::new(calls);
-            calls.ops.iter().take(OPS_MAX).for_each(|&op| run.step(op));
-            run.finish();
-        }
+        Input::Modelled(calls) => _ = run_calls(calls),
         Input::Scripted(script) => scripted::run(script),
     }
+}
+
+/// Returns how often the index went back to its first level while a lease was held.
+fn run_calls(calls: &Calls) -> usize {
+    let mut run = Run::new(calls);
+    calls.ops.iter().take(OPS_MAX).for_each(|&op| run.step(op));
+    let returns = run.returns;
+    run.finish();
+    returns
 }
 
 /// Spreads a byte over times from 0 ticks to a minute.
@@ -107,6 +113,9 @@ struct Run<'a> {
     tokens: BTreeMap<usize, Token>,
     /// The reader of ends, and the leases that had ended before it.
     ends: Option<(Ends<Key>, Vec<usize>)>,
+    /// Whether the top of the index is active, and how often it was left while a lease was held.
+    is_on_top: bool,
+    returns: usize,
 }
 
 impl<'a> Run<'a> {
@@ -129,6 +138,8 @@ impl<'a> Run<'a> {
             from_table: BTreeMap::new(),
             tokens: BTreeMap::new(),
             ends: None,
+            is_on_top: false,
+            returns: 0,
         };
         run.holders = (0..HOLDERS.len()).map(|name| run.new_holder(name)).collect();
         run
@@ -184,6 +195,7 @@ impl<'a> Run<'a> {
             }
             Op::Owner(key) => self.owner(self.input.key(key)),
             Op::Holdings => self.holdings(),
+            Op::ChangeLevel(it) if !self.input.shares_table => self.change_level(it),
             Op::ReadEnds(0..16) if self.ends.is_none() && !self.model.is_closed => {
                 self.check_ended();
                 let ended = self.model.select(|it| it.stage == Stage::Held && it.ended.is_some());
@@ -193,8 +205,20 @@ impl<'a> Run<'a> {
                 drop(self.leases.close());
                 self.model.close();
             }
-            Op::AcquireFromTable { .. } | Op::ReadEnds(_) | Op::Close(_) => {}
+            Op::AcquireFromTable { .. } | Op::ChangeLevel(_) | Op::ReadEnds(_) | Op::Close(_) => {}
         }
+    }
+
+    /// The model knows no levels, so this must change no outcome.
+    fn change_level(&mut self, choice: u8) {
+        self.is_on_top = !self.is_on_top || choice < 32;
+        if self.is_on_top {
+            self.leases.grow_index();
+        } else {
+            self.leases.return_index();
+            self.returns += usize::from(!self.held.is_empty());
+        }
+        assert_eq!(active_level(&self.leases) > 0, self.is_on_top);
     }
 
     fn request(&mut self, name: usize, key: u8, kind: Kind, queues: bool) -> usize {
@@ -413,8 +437,12 @@ impl<'a> Run<'a> {
 /// Runs the model without a fuzzer. The scripts have such tests in `tests/holder`.
 #[test]
 fn random_calls_agree_with_the_model() {
+    use std::cell::Cell;
+
     use arbitrary::{Arbitrary, Unstructured};
 
+    let runs = Cell::new(0);
+    let regrown = Cell::new(0);
     crate::support::schedules::for_seeds(2_000, |seed| {
         let mut bytes = [0; 8 * OPS_MAX];
         fastrand::Rng::with_seed(seed).fill(&mut bytes);
@@ -422,6 +450,9 @@ fn random_calls_agree_with_the_model() {
         let mut calls = Calls::arbitrary(bytes).unwrap();
         // From random bytes, `arbitrary` would end the list after one operation on average.
         calls.ops.resize_with(OPS_MAX, || Op::arbitrary(bytes).unwrap());
-        run(&Input::Modelled(calls));
+        runs.set(runs.get() + 1);
+        // A new growth lies between two returns.
+        regrown.set(regrown.get() + usize::from(run_calls(&calls) >= 2));
     });
+    assert!(regrown.get() >= runs.get() / 10, "{regrown:?} of {runs:?} runs have returned twice");
 }

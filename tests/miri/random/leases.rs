@@ -113,6 +113,36 @@ fn in_a_crowded_index() {
     assert!(crowd.iter().all(|lease| lease.check().is_ok()));
 }
 
+/// A fourth thread makes the index grow and return, so the keys are held and wanted on different levels.
+#[test]
+fn in_an_index_that_returns_and_grows_again() {
+    let leases = Leases::new();
+    let holder = leases.holder("crowd", crate::TERM);
+    let grant = |key: u32| holder.acquire(key.to_string()).wait().unwrap();
+    let is_on_top = || support::growth::active_level(&leases) > 0;
+    let grow_and_return = || {
+        let mut crowd = Vec::new();
+        let has_grown = (0..1_000).any(|key| {
+            crowd.push(grant(key));
+            key % 8 == 0 && is_on_top()
+        });
+        assert!(has_grown);
+        thread::sleep(TERM / 2);
+
+        drop(crowd);
+        let has_returned = (0..1_000).any(|key| {
+            drop(grant(key));
+            !is_on_top()
+        });
+        assert!(has_returned);
+        thread::sleep(TERM / 2);
+    };
+    thread::scope(|scope| {
+        scope.spawn(|| (0..3).for_each(|_| grow_and_return()));
+        compete([&leases; 3]);
+    });
+}
+
 #[test]
 fn in_a_shared_table() {
     let table = LeaseTable::<String>::builder().small().build().unwrap();
