@@ -23,6 +23,10 @@ const TIMED: usize = 12;
 /// How often a run lets all its leases expire while it is timed. One such pass comes before.
 const PASSES: usize = 2;
 const BURST: usize = 200_000;
+/// The leases of the burst that are never released.
+const STAYING: usize = 20;
+/// The untimed requests after the burst, within which the index returns to its first level.
+const SETTLING: u64 = 1_000_000;
 
 pub(crate) fn lasting(report: &Report, pace: Pace) {
     after_burst(report, pace);
@@ -130,7 +134,9 @@ fn after_burst(report: &Report, pace: Pace) {
     let fresh = Leases::default().holder("worker", TERM);
     let grown = Leases::default();
     let burst = grown.holder("burst", TERM);
-    drop(shuffled(BURST, |key| burst.grant(key)));
+    let mut staying = shuffled(BURST, |key| burst.grant(key));
+    staying.truncate(STAYING);
+    (0..SETTLING).for_each(|_| drop(burst.grant(fastrand::u64(..))));
 
     let requests = |holder: Holder<u64>| {
         let mut random = fastrand::Rng::with_seed(0);
