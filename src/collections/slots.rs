@@ -3,11 +3,13 @@
 //! The values are stored in small chunks, and a chunk is freed with its last value. So growing and shrinking copy only the
 //! directory, which has one pointer per chunk. A new value takes the lowest vacant position, so the chunks of a burst
 //! drain even if the slab never becomes empty.
+//!
+//! The allocated chunks form a list in the order of their positions, so iteration skips those that were freed.
 
 use core::cmp::Reverse;
 use core::convert::identity;
-use core::mem;
 use core::ops::{Index, IndexMut};
+use core::{iter, mem};
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::collections::BinaryHeap;
 
@@ -23,6 +25,10 @@ const FULL: u8 = u8::MAX;
 struct Chunk<T> {
     /// One bit for each position that has a value.
     occupied: u8,
+    /// The neighbours among the allocated chunks, each as its first position divided by [`CHUNK`]. The list is circular:
+    /// it starts and ends at 0, the first chunk.
+    previous: u32,
+    next: u32,
     values: [Option<T>; CHUNK],
 }
 
@@ -30,9 +36,11 @@ struct Chunk<T> {
 
 fn new_chunk<T>() -> Box<Chunk<T>> {
     let chunk = allocate(const { Layout::new::<Chunk<T>>() }) as *mut Chunk<T>;
-    // SAFETY: the memory is from the global allocator and has the box's layout. Both fields are initialised.
+    // SAFETY: the memory is from the global allocator and has the box's layout. All fields are initialised.
     unsafe {
         (*chunk).occupied = 0;
+        (*chunk).previous = 0;
+        (*chunk).next = 0;
         write_vacant(&raw mut (*chunk).values);
         Box::from_raw(chunk)
     }
@@ -76,6 +84,8 @@ pub(crate) struct Slots<T> {
     /// The first chunk, which is all that most slabs need. It is never freed. Until it is allocated, it counts as full.
     first: Box<[Option<T>]>,
     first_occupied: u8,
+    /// The [`Chunk::next`] of the first chunk.
+    first_next: u32,
     /// The directory of the other chunks. The last one is allocated, and none that is allocated is empty.
     chunks: Vec<Option<Box<Chunk<T>>>>,
     /// The indices in the directory of the chunks that are not full, each once. It may also have indices beyond the end.
@@ -90,6 +100,7 @@ impl<T> Default for Slots<T> {
             len: 0,
             first: Box::default(),
             first_occupied: FULL,
+            first_next: 0,
             chunks: Vec::new(),
             open: BinaryHeap::new(),
             spare: None,
@@ -145,7 +156,29 @@ impl<T> Slots<T> {
 
     /// Returns the positions and values, lowest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (usize, &T)> {
-        (0..self.chunk_count() * CHUNK).filter_map(|at| Some((at, self.get(at)?)))
+        let mut next = Some(0);
+        iter::from_fn(move || {
+            loop {
+                let at = next?;
+                next = self.position_after(at);
+                if let Some(value) = self.get(at) {
+                    return Some((at, value));
+                }
+            }
+        })
+    }
+
+    /// Returns the allocated position that follows another.
+    #[inline]
+    fn position_after(&self, at: usize) -> Option<usize> {
+        if (at + 1) % CHUNK != 0 {
+            return Some(at + 1);
+        }
+        let next = match self.chunks.get(chunk_of(at)) {
+            Some(Some(chunk)) => chunk.next,
+            _ => self.first_next,
+        };
+        if next == 0 { None } else { Some(next as usize * CHUNK) }
     }
 
     /// Returns the values, lowest position first.
@@ -204,15 +237,40 @@ impl<T> Slots<T> {
             self.chunks.push(None);
         }
         let number = self.first_open();
-        let chunk = self.chunks[number].get_or_insert_with(|| match self.spare.take() {
-            Some(spare) => spare,
-            None => new_chunk(),
-        });
+        if self.chunks[number].is_none() {
+            self.add_chunk(number);
+        }
+        let Some(chunk) = &mut self.chunks[number] else { vacant() };
         let offset = occupy(&mut chunk.occupied);
         if chunk.occupied == FULL {
             close_first(&mut self.open);
         }
         ((1 + number) * CHUNK + offset, &mut chunk.values[offset])
+    }
+
+    /// Allocates the lowest chunk that is not full.
+    #[cold]
+    fn add_chunk(&mut self, number: usize) {
+        assert!(number < u32::MAX as usize, "capacity overflow");
+        self.chunks[number] = Some(match self.spare.take() {
+            Some(spare) => spare,
+            None => new_chunk(),
+        });
+        // The chunk just below is full, so it is the new one's neighbour in the list.
+        let added = number as u32 + 1;
+        let next = self.link(added - 1, added);
+        self.link(added, next);
+    }
+
+    /// Makes two chunks neighbours in the list. Returns the chunk that followed `previous` before.
+    fn link(&mut self, previous: u32, next: u32) -> u32 {
+        if let Some(Some(chunk)) = self.chunks.get_mut(chunk_of(next as usize * CHUNK)) {
+            chunk.previous = previous;
+        }
+        match self.chunks.get_mut(chunk_of(previous as usize * CHUNK)) {
+            Some(Some(chunk)) => mem::replace(&mut chunk.next, next),
+            _ => mem::replace(&mut self.first_next, next),
+        }
     }
 
     /// Removes a value. Panics if the position is vacant.
@@ -249,6 +307,8 @@ impl<T> Slots<T> {
     /// Frees an empty chunk, and the end of the directory if that is unused.
     #[cold]
     fn free(&mut self, number: usize) {
+        let Some(chunk) = &self.chunks[number] else { vacant() };
+        self.link(chunk.previous, chunk.next);
         if let Some(empty) = mem::replace(&mut self.spare, self.chunks[number].take()) {
             // Dropping the box would check each position for a value.
             // SAFETY: this is the box's own memory and layout, and it is not used again.
@@ -330,6 +390,19 @@ mod tests {
         std::thread::Builder::new().stack_size(CHUNK * BYTES).spawn(fill).unwrap().join().unwrap();
     }
 
+    fn visits<T>(slots: &Slots<T>) -> usize {
+        iter::successors(Some(0), |at| slots.position_after(*at)).count()
+    }
+
+    #[test]
+    fn iteration_skips_the_chunks_of_a_burst() {
+        let mut slots = Slots::default();
+        (0..200_000).for_each(|_| _ = slots.insert(()));
+        (0..199_900).for_each(|at| slots.remove(at));
+        assert!(slots.iter().map(|(at, ())| at).eq(199_900..200_000));
+        assert!(visits(&slots) <= 100 + 2 * CHUNK);
+    }
+
     #[test]
     fn a_value_gets_the_lowest_vacant_position_and_keeps_one_chunk_at_most() {
         let mut random = fastrand::Rng::with_seed(1);
@@ -351,6 +424,7 @@ mod tests {
             used.sort_unstable();
             assert!(slots.iter().map(|(at, _)| at).eq(used.iter().copied()));
             assert_eq!(slots.len(), target);
+            assert_eq!(visits(&slots), slots.capacity());
             assert!(slots.capacity() <= CHUNK * (target + 1));
         }
         assert!(slots.chunks.capacity() <= KEPT_CHUNKS && slots.open.capacity() <= KEPT_CHUNKS);
