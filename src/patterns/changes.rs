@@ -4,16 +4,19 @@
 //! then keeps nothing until it receives again, and gets a new snapshot with the number of changes that it missed. So
 //! one watcher's slowness costs the others nothing, and no watcher applies a change to a state that does not fit it.
 //!
+//! By default, a queue has room for one change per entry of the state. With a fixed size, the changes that arrive while a
+//! watcher processes a large snapshot would overflow it, and the watcher would get nothing but snapshots.
+//!
 //! [`Feed`] is plain data. It stands under the lock of the state that it shows, so that a snapshot and the changes
 //! after it fit together. What runs code of the user's, such as a waker or the drop of a value, is collected in
 //! [`Later`], and done when the lock is free.
 
 use core::fmt;
 use core::future::poll_fn;
-use core::iter;
 use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
+use core::{iter, mem};
 use std::collections::{BTreeMap, VecDeque};
 
 use futures_core::Stream;
@@ -22,8 +25,8 @@ use crate::collections::shrink::Shrink;
 use crate::sync::receive::{self, RecvTimeoutError};
 use crate::sync::wake::wake_all;
 
-/// How many changes a watcher may leave unread, if it does not set another number.
-const MAX_UNREAD: usize = 1024;
+/// How many changes a watcher may leave unread by default, however small the state is.
+const SMALLEST_BUFFER: usize = 1024;
 
 /// What is to be done when the lock is free, as it runs code of the user's.
 #[must_use = "it is to be run when the lock is free"]
@@ -57,10 +60,11 @@ pub(super) struct Feed<T> {
 pub(super) struct Reader<T> {
     /// Changes, with their numbers.
     unread: VecDeque<(u64, T)>,
-    max_unread: usize,
+    /// `None` if the limit follows the size of the state.
+    max_unread: Option<usize>,
     /// The number of the change that it received last.
     seen: u64,
-    /// Its queue was full. It gets a snapshot next.
+    /// Its queue was full. It gets a snapshot next, and what remains in the queue is obsolete.
     is_behind: bool,
     waker: Option<Waker>,
 }
@@ -71,6 +75,8 @@ pub(super) enum Next<T> {
     /// A snapshot of the present state, in place of the changes that it missed.
     Snapshot {
         missed: u64,
+        /// The caller drops these when the lock is free.
+        obsolete: VecDeque<(u64, T)>,
     },
     Nothing,
     Over,
@@ -85,18 +91,27 @@ impl<T: Clone> Feed<T> {
         self.number
     }
 
-    /// Adds a change, which is made with its number.
-    pub(super) fn send(&mut self, change: impl FnOnce(u64) -> T, later: &mut Later<T>) {
+    /// Adds a change, which is made with its number. `entries` is the size of the state after it.
+    pub(super) fn send(
+        &mut self,
+        change: impl FnOnce(u64) -> T,
+        entries: usize,
+        later: &mut Later<T>,
+    ) {
         self.number += 1;
         let change = change(self.number);
+        // The first snapshot takes a place too.
+        let default_limit = SMALLEST_BUFFER.max(entries + 1);
         // A closed registry still follows other processes, but its watchers have been told that nothing follows.
         for reader in self.readers.values_mut().filter(|_| !self.is_over) {
-            if reader.unread.len() >= reader.max_unread {
-                reader.is_behind = true;
-                later.dropped.extend(reader.unread.drain(..).map(|(_, change)| change));
+            reader.is_behind |= reader.unread.len() >= reader.max_unread.unwrap_or(default_limit);
+            if reader.is_behind {
+                // A queue that has grown with the state is emptied in batches, so that no change pays for all of it.
+                let batch = reader.max_unread.unwrap_or(0).max(SMALLEST_BUFFER);
+                let obsolete = reader.unread.drain(..batch.min(reader.unread.len()));
+                later.dropped.extend(obsolete.map(|(_, change)| change));
                 reader.unread.shrink_if_sparse();
-            }
-            if !reader.is_behind {
+            } else {
                 reader.unread.push_back((self.number, change.clone()));
             }
             later.wakers.extend(reader.waker.take());
@@ -115,7 +130,7 @@ impl<T: Clone> Feed<T> {
         let id = self.readers.last_key_value().map_or(0, |(last, _)| last + 1);
         let reader = Reader {
             unread: VecDeque::from([(self.number, snapshot)]),
-            max_unread: MAX_UNREAD,
+            max_unread: None,
             seen: self.number,
             is_behind: false,
             waker: None,
@@ -129,23 +144,23 @@ impl<T: Clone> Feed<T> {
     }
 
     pub(super) fn set_max_unread(&mut self, reader: u64, changes: usize) {
-        self.reader(reader).max_unread = changes;
+        self.reader(reader).max_unread = Some(changes);
     }
 
     /// Returns what a watcher receives next.
     pub(super) fn next(&mut self, reader: u64) -> Next<T> {
         let latest = self.number;
         let reader = self.reader(reader);
-        if let Some((number, change)) = reader.unread.pop_front() {
-            reader.seen = number;
-            reader.unread.shrink_if_sparse();
-            return Next::Change(change);
-        }
         if reader.is_behind {
             reader.is_behind = false;
             let missed = latest - reader.seen;
             reader.seen = latest;
-            return Next::Snapshot { missed };
+            return Next::Snapshot { missed, obsolete: mem::take(&mut reader.unread) };
+        }
+        if let Some((number, change)) = reader.unread.pop_front() {
+            reader.seen = number;
+            reader.unread.shrink_if_sparse();
+            return Next::Change(change);
         }
         if self.is_over { Next::Over } else { Next::Nothing }
     }
@@ -175,8 +190,8 @@ pub(super) trait Source<T>: Send + Sync {
 /// In a thread, call [`recv`](Self::recv) or [`iter`](Self::iter). In a task, call [`recv_async`](Self::recv_async) or
 /// use it as a [`Stream`]. `None` means that the stream has ended.
 ///
-/// A slow receiver does not delay others. If it lags by more than 1024 changes, they are replaced by a snapshot that
-/// says how many it missed.
+/// A slow receiver does not delay others. If its [buffer](Self::max_unread) overflows, the changes are replaced by a
+/// snapshot that says how many it missed.
 ///
 /// # Example
 ///
@@ -209,8 +224,11 @@ impl<T: 'static> Changes<T> {
 }
 
 impl<T> Changes<T> {
-    /// Sets how many unread changes are buffered (default: 1024). With zero, the receiver always gets the newest state
-    /// and the number of changes that it missed.
+    /// Sets how many unread changes are buffered. With zero, the receiver always gets the newest state and the number of
+    /// changes that it missed.
+    ///
+    /// The default is 1024, or one per entry of a larger registry, so that a receiver can catch up after a large snapshot.
+    /// A limit that is set here does not grow.
     ///
     /// # Example
     ///

@@ -83,7 +83,7 @@ impl<K: Key, V> State<K, V> {
 
     /// Sends an event to the watchers.
     fn send(&mut self, event: Event<K, V>, later: &mut Changed<K, V>) {
-        self.feed.send(|number| Change { number, event }, later);
+        self.feed.send(|number| Change { number, event }, self.entries.len(), later);
     }
 
     /// Adds an entry, and wakes the requests that wait for its key.
@@ -414,7 +414,12 @@ impl<K: Key, V: Send + Sync + 'static> Source<Change<K, V>> for Subscription<K, 
         let mut state = self.directory.state.lock();
         let change = match state.feed.next(self.reader) {
             Next::Change(change) => Poll::Ready(Some(change)),
-            Next::Snapshot { missed } => Poll::Ready(Some(state.snapshot(missed))),
+            Next::Snapshot { missed, obsolete } => {
+                let snapshot = state.snapshot(missed);
+                drop(state);
+                drop(obsolete);
+                return Poll::Ready(Some(snapshot));
+            }
             Next::Over => Poll::Ready(None),
             Next::Nothing => {
                 waker = waker.and_then(|waker| state.feed.wake_next(self.reader, waker));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::task::{Wake, Waker};
 use std::time::Duration;
 
-use leasehold::registry::{Event, Registry};
+use leasehold::registry::{Change, Changes, Event, Registry};
 use leasehold::{Cause, RecvTimeoutError};
 
 use super::watchers::Watcher;
@@ -151,4 +151,57 @@ fn a_watcher_keeps_as_many_changes_as_it_may() {
         let is_state = matches!(event, Event::Snapshot { missed, .. } if missed == limit + 1);
         assert!(is_state, "{event:?}");
     }
+}
+
+/// Receives all unread changes, and returns the `missed` of each snapshot among them.
+fn snapshots(changes: &mut Changes<Change<u64, u64>>) -> Vec<u64> {
+    let mut snapshots = Vec::new();
+    while let Some(change) = changes.try_recv() {
+        if let Event::Snapshot { missed, .. } = change.event {
+            snapshots.push(missed);
+        }
+    }
+    snapshots
+}
+
+#[test]
+fn only_the_default_buffer_grows_and_shrinks_with_the_registry() {
+    let registry = registry(&World::new());
+    let node = registry.provider("node", TERM);
+    let mut default = registry.watch();
+    let mut explicit = registry.watch().max_unread(1_024);
+    let mut owned = Vec::from_iter((0..5_000).map(|key| node.register(key, 0).wait().unwrap()));
+    assert_eq!(snapshots(&mut default), [0]);
+    assert_eq!(snapshots(&mut explicit), [5_000]);
+
+    for (entries, lag, fits) in
+        [(5_000, 1_250, true), (5_000, 5_002, false), (5_000, 5_000, true), (1, 1_025, false)]
+    {
+        while owned.len() > entries {
+            owned.pop();
+            assert!(snapshots(&mut default).is_empty() && snapshots(&mut explicit).is_empty());
+        }
+        (0..lag).for_each(|value| owned[0].set(value).unwrap());
+        assert_eq!(snapshots(&mut default), Vec::from_iter((!fits).then_some(lag)));
+        assert_eq!(snapshots(&mut explicit), [lag]);
+    }
+}
+
+#[test]
+fn no_change_drops_the_whole_backlog_of_a_large_registry() {
+    let registry = Registry::<u64, Arc<()>>::from(World::new().leases);
+    let node = registry.provider("node", TERM);
+    let register = |key| node.register(key, Arc::new(())).wait().unwrap();
+    let owned = Vec::from_iter((0..4_000).map(register));
+    let mut changes = registry.watch();
+    let counted = Arc::new(());
+    let buffered = || Arc::strong_count(&counted) - 1;
+    (0..4_000).for_each(|_| owned[0].set(counted.clone()).unwrap());
+    for _ in 0..2 {
+        let before = buffered();
+        owned[0].set(Arc::new(())).unwrap();
+        assert!((1_000..=1_024).contains(&(before - buffered())));
+    }
+    assert!(matches!(changes.try_recv().unwrap().event, Event::Snapshot { missed: 4_002, .. }));
+    assert_eq!(buffered(), 0);
 }
