@@ -1,5 +1,6 @@
 //! Containers and a sort, for the cases that those of `std` do not fit. They know nothing of leases.
 
+pub(crate) mod dag;
 pub(crate) mod deadlines;
 pub(crate) mod id_map;
 pub(crate) mod key_index;

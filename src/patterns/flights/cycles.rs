@@ -6,17 +6,12 @@
 //! A fill that waits under a timeout gets no edge: it will go on by itself, which ends any cycle through it.
 
 use core::cell::{Cell, RefCell};
-use core::mem;
 use core::task::Waker;
 use core::time::Duration;
-use std::collections::HashMap;
 use std::task::Wake;
 
-use foldhash::fast::FixedState;
-use slab::Slab;
-
 use super::shared::FlightId;
-use crate::collections::shrink::Shrink;
+use crate::collections::dag::{Dag, EdgeId};
 use crate::sync::std_arc::Arc;
 use crate::sync::{Mutex, locals};
 
@@ -33,53 +28,8 @@ locals! {
 /// A longer timeout stands for none.
 const TIMEOUT_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
-static GRAPH: Mutex<Graph> =
-    Mutex::new(Graph { sources: HashMap::with_hasher(FixedState::with_seed(0)), searches: 0 });
-
-struct Graph {
-    /// The flights that have outgoing edges.
-    sources: HashMap<Node, Source, FixedState>,
-    searches: u64,
-}
-
-#[derive(Default)]
-struct Source {
-    targets: Slab<Node>,
-    /// The last search that has reached it.
-    search: u64,
-}
-
-impl Graph {
-    /// Returns whether a path leads from `start` to one of `goals`.
-    fn reaches(&mut self, start: Node, goals: &[Node]) -> bool {
-        self.searches += 1;
-        let mut unvisited = vec![start];
-        while let Some(node) = unvisited.pop() {
-            if goals.contains(&node) {
-                return true;
-            }
-            let Some(source) = self.sources.get_mut(&node) else { continue };
-            if mem::replace(&mut source.search, self.searches) != self.searches {
-                for (_, target) in &source.targets {
-                    unvisited.push(*target);
-                }
-            }
-        }
-        false
-    }
-
-    fn remove(&mut self, node: Node, edge: usize) {
-        let targets = &mut self.sources.get_mut(&node).expect("it has this edge").targets;
-        targets.remove(edge);
-        if targets.is_empty() {
-            self.sources.remove(&node);
-            self.sources.shrink_if_sparse();
-        }
-        if self.sources.is_empty() {
-            self.sources = HashMap::default();
-        }
-    }
-}
+/// `None` while it has no edges, so that it keeps no memory.
+static GRAPH: Mutex<Option<Dag<Node>>> = Mutex::new(None);
 
 /// Calls `poll`, which polls a fill of `flight`.
 pub(super) fn filling<R>(flight: Node, poll: impl FnOnce() -> R) -> R {
@@ -138,8 +88,8 @@ pub(super) struct NestedWait(Arc<Edges>);
 struct Edges {
     sources: Vec<Node>,
     waker: Waker,
-    /// Each edge as its source and its index there, or `None` once the wait has ended. Locked before the graph.
-    added: Mutex<Option<Vec<(Node, usize)>>>,
+    /// `None` once the wait has ended. Locked before the graph.
+    added: Mutex<Option<Vec<EdgeId>>>,
 }
 
 impl NestedWait {
@@ -158,46 +108,62 @@ impl NestedWait {
 
     /// Returns a waker that ends the wait and then wakes the follower. So a follower that has its result, but was not
     /// polled yet, is part of no cycle.
+    #[inline]
     pub(super) fn waker(&self) -> Waker {
         self.0.clone().into()
     }
 
     /// Adds the edges to `target`, unless they would close a cycle. Returns whether they would.
+    #[inline]
     pub(super) fn closes_cycle(&self, target: Node) -> bool {
         let mut added = self.0.added.lock();
         let Some(added) = &mut *added else { return false };
         let mut graph = GRAPH.lock();
-        if graph.reaches(target, &self.0.sources) {
-            return true;
-        }
-        for &node in &self.0.sources {
-            added.push((node, graph.sources.entry(node).or_default().targets.insert(target)));
+        for &source in &self.0.sources {
+            let Some(edge) = graph.get_or_insert_with(Dag::new).insert(source, target) else {
+                // Before unlocking, so that a wait that has failed makes no other fail.
+                remove(&mut graph, added);
+                return true;
+            };
+            added.push(edge);
         }
         false
     }
 }
 
 impl Drop for NestedWait {
+    #[inline]
     fn drop(&mut self) {
         self.0.end();
     }
 }
 
 impl Edges {
+    #[inline]
     fn end(&self) {
         let mut added = self.added.lock();
-        if let Some(edges) = added.take() {
-            let mut graph = GRAPH.lock();
-            for (node, edge) in edges {
-                graph.remove(node, edge);
-            }
+        if let Some(mut edges) = added.take() {
+            remove(&mut GRAPH.lock(), &mut edges);
         }
     }
 }
 
 impl Wake for Edges {
+    #[inline]
     fn wake(self: Arc<Self>) {
         self.end();
         self.waker.wake_by_ref();
+    }
+}
+
+/// Removes edges, and frees the graph if it has no others.
+#[inline]
+fn remove(graph: &mut Option<Dag<Node>>, edges: &mut Vec<EdgeId>) {
+    let Some(dag) = graph else { return };
+    while let Some(edge) = edges.pop() {
+        dag.remove(edge);
+    }
+    if dag.is_empty() {
+        *graph = None;
     }
 }
