@@ -4,20 +4,25 @@ use std::cell::Cell;
 use std::hash::{Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
-use std::task::{Context, Waker};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use leasehold::clock::ManualClock;
-use leasehold::flights::{Join, Turn};
+use leasehold::flights::{Follower, Join, Turn};
 use leasehold::table::LeaseTable;
 use leasehold::{Flights, LeasedMap, Leases, LockedMap};
 use loom::thread;
 
-use crate::support::{Identity, TERM, explore};
+use crate::support::{Identity, TERM, Table, explore};
+
+fn table(clock: &ManualClock) -> Table {
+    let builder = LeaseTable::builder().shards(1).hasher(Identity).clock(clock.clone());
+    builder.sweep_by_hand().build().unwrap()
+}
 
 fn leases() -> Leases<u64> {
-    let table = LeaseTable::builder().shards(1).hasher(Identity).clock(ManualClock::new());
-    Leases::from(table.sweep_by_hand().build().unwrap())
+    Leases::from(table(&ManualClock::new()))
 }
 
 /// A holder writes while it is ended and its successor removes the key. The key stays absent.
@@ -55,6 +60,91 @@ fn followers_against_a_dropped_leader() {
             flights.is_empty() && leases.holder("ann", TERM).acquire(1).if_free().wait().is_ok()
         );
         outcomes.reach(if results.0 == results.1 { "one fill" } else { "two fills" });
+    });
+}
+
+/// Returns followers of key 1 that were polled once. In a model, three form a crowd, of which an offer wakes two.
+fn parked<const N: usize>(flights: &Flights<u64, u64>) -> [Follower<u64, u64>; N] {
+    [(); N].map(|()| {
+        let Ok(Join::Follower(mut follower)) = flights.join(1) else { panic!("the key is held") };
+        assert!(Pin::new(&mut follower).poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        follower
+    })
+}
+
+#[derive(Default)]
+struct Woken(AtomicBool);
+
+impl Wake for Woken {
+    fn wake(self: std::sync::Arc<Self>) {
+        self.0.store(true, Relaxed);
+    }
+}
+
+/// Polls a follower. Returns `None` if it has taken over, and otherwise its waker.
+fn park(follower: &mut Follower<u64, u64>) -> Option<std::sync::Arc<Woken>> {
+    let woken = std::sync::Arc::new(Woken::default());
+    let turn = Pin::new(follower).poll(&mut Context::from_waker(&woken.clone().into()));
+    assert!(matches!(turn, Poll::Pending | Poll::Ready(Ok(Turn::Leader(_)))));
+    turn.is_pending().then_some(woken)
+}
+
+/// A leader is dropped while the two oldest followers leave without running. The third is woken without the timer.
+#[test]
+fn an_offer_against_followers_that_leave() {
+    explore(2, &["before", "after"], |outcomes| {
+        let flights = Flights::new(&leases(), "fetcher", TERM);
+        let leader = flights.join(1).unwrap();
+        let [first, second, mut third] = parked(&flights);
+        let woken = park(&mut third).unwrap();
+        let dropper = thread::spawn(move || drop(leader));
+        drop((first, second));
+        outcomes.reach(if woken.0.load(Relaxed) { "before" } else { "after" });
+        dropper.join().unwrap();
+        assert!(woken.0.load(Relaxed) && park(&mut third).is_none());
+    });
+}
+
+/// A leader is dropped while a follower parks behind two that have stalled. It takes over at once, or the timer wakes it.
+#[test]
+fn an_offer_to_stalled_followers_against_a_poll() {
+    explore(2, &["at once", "by the timer"], |outcomes| {
+        let clock = ManualClock::new();
+        let table = table(&clock);
+        let flights = Flights::new(&Leases::from(table.clone()), "fetcher", TERM);
+        let leader = flights.join(1).unwrap();
+        let [_first, _second, mut third] = parked(&flights);
+        let dropper = thread::spawn(move || drop(leader));
+        let woken = park(&mut third);
+        dropper.join().unwrap();
+        let Some(woken) = woken else { return outcomes.reach("at once") };
+        assert!(!woken.0.load(Relaxed), "the offer has woken the whole crowd");
+        clock.advance(TERM / 8);
+        while table.sweep(1_000).unwrap().more {}
+        assert!(woken.0.load(Relaxed) && park(&mut third).is_none());
+        outcomes.reach("by the timer");
+    });
+}
+
+/// The timer of an offer fires while a follower takes over and is dropped. The next offer still reaches the last follower.
+#[test]
+fn the_timer_of_an_offer_against_the_next_offer() {
+    explore(2, &["the first timer", "the second timer"], |outcomes| {
+        let clock = ManualClock::new();
+        let table = table(&clock);
+        let flights = Flights::new(&Leases::from(table.clone()), "fetcher", TERM);
+        let leader = flights.join(1).unwrap();
+        let [mut first, _second, _third, _fourth, mut last] = parked(&flights);
+        let woken = park(&mut last).unwrap();
+        drop(leader);
+        clock.advance(TERM / 8);
+        let successor = thread::spawn(move || assert!(park(&mut first).is_none()));
+        while table.sweep(1_000).unwrap().more {}
+        successor.join().unwrap();
+        outcomes.reach(if woken.0.load(Relaxed) { "the first timer" } else { "the second timer" });
+        clock.advance(TERM / 8);
+        while table.sweep(1_000).unwrap().more {}
+        assert!(woken.0.load(Relaxed) && park(&mut last).is_none());
     });
 }
 

@@ -74,7 +74,7 @@ impl<'a, K: Key, T: Send + Sync + 'static> Caller<'a, K, T> {
                 if flight.waiters() >= max_waiters && !(is_leaderless && flight.is_unattended()) {
                     return Err(flight.is_unattended().then(|| flight.current_lease()));
                 }
-                let seat = flight.join();
+                let seat = flight.join(shared.spare_wakes);
                 Ok((seat, flight.take_request(seat)))
             });
             match admitted {
@@ -136,6 +136,7 @@ impl<'a, K: Key, T: Send + Sync + 'static> Caller<'a, K, T> {
         };
         let (now, mut watch) = (self.leases().now(), Some(lease.watch()));
         let mut next = None;
+        let mut needs_offer = false;
         let has_allowance = loop {
             let has_allowance = self.update(|flight, part, deferred| {
                 if next.is_none() && flight.has_other_followers(seat) {
@@ -143,7 +144,7 @@ impl<'a, K: Key, T: Send + Sync + 'static> Caller<'a, K, T> {
                 }
                 flight.lead(seat, &mut watch, now);
                 *part = if watch.is_none() { Part::Leads(now) } else { Part::Follows };
-                flight.put_back(next.take().unwrap_or(Request::Unsent), deferred);
+                needs_offer = flight.put_back(next.take().unwrap_or(Request::Unsent), deferred);
                 Some(flight.allowed_until().is_some())
             });
             if let Some(has_allowance) = has_allowance {
@@ -153,6 +154,9 @@ impl<'a, K: Key, T: Send + Sync + 'static> Caller<'a, K, T> {
             // thread's LIFO slot by a fill that blocks. If the request is not queued, the followers send it again.
             next = Some(self.poll_request(Request::Unsent).err().unwrap_or(Request::Unsent));
         };
+        if needs_offer {
+            self.shared.offer(self.id);
+        }
         if has_allowance {
             self.shared.renew_leader(self.id);
         }
@@ -162,11 +166,14 @@ impl<'a, K: Key, T: Send + Sync + 'static> Caller<'a, K, T> {
     /// Puts back a request that was not granted. Returns whether this caller has a result.
     fn put_back(&mut self, request: Request<K>) -> bool {
         let seat = self.seat;
-        self.update(|flight, part, deferred| {
+        let (needs_offer, has_result) = self.update(|flight, part, deferred| {
             *part = Part::Follows;
-            flight.put_back(request, deferred);
-            flight.has_result(seat)
-        })
+            (flight.put_back(request, deferred), flight.has_result(seat))
+        });
+        if needs_offer {
+            self.shared.offer(self.id);
+        }
+        has_result
     }
 
     /// Returns the request's response, or the request if it is still queued.
@@ -185,7 +192,7 @@ impl<'a, K: Key, T: Send + Sync + 'static> Caller<'a, K, T> {
             if let Poll::Ready(granted) = poll(&mut acquire, Waker::noop()) {
                 return Ok(granted);
             }
-            Box::new((acquire, self.shared.waker(self.id, Shared::offer)))
+            Box::new((acquire, self.shared.waker(self.id, Shared::wake_request)))
         };
         let (acquire, alarm) = &mut *queued;
         match poll(acquire, alarm) {
@@ -273,8 +280,9 @@ impl<K: Key, T> Drop for Caller<'_, K, T> {
         let _result = self.update(|flight, part, deferred| {
             let result = flight.leave(seat, deferred);
             // The request was lost in a panic of the key.
-            if mem::replace(part, Part::Left) == Part::Polls {
-                flight.put_back(Request::Unsent, deferred);
+            let is_lost = mem::replace(part, Part::Left) == Part::Polls;
+            if is_lost && flight.put_back(Request::Unsent, deferred) {
+                flight.wake_followers(deferred);
             }
             result
         });

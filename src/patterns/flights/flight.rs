@@ -3,29 +3,44 @@
 //! A caller that was granted the key's lease is a *leader*, also after that lease has ended. The others are *followers*.
 //!
 //! **Takeover.** However many follow, the flight has one [`Request`] in the lease's queue, which belongs to none of them.
-//! Its grant wakes the followers in arrival order, and the first to run takes the lease. So a follower that is never
-//! polled again delays nobody. While there are followers, the request is queued, or one of them is polling it, or they
-//! have been woken to do so. A new leader queues the next request itself, before it runs its fill.
+//! Its grant is *offered* to the followers: they are woken in arrival order, and the first to run takes the lease. While
+//! there are followers, the request is queued, or one of them is polling it, or it is on offer. A new leader queues the
+//! next request itself, before it runs its fill.
 //!
-//! **Fairness.** An executor may always run the youngest follower first. So a follower that was overtaken, and has been
-//! polled since, is the *heir*: the next grant is reserved for it, for a short time in case it has stalled.
+//! **Crowds.** If every offer woke all followers, callers that give up in turn would take quadratic time. So a large
+//! flight wakes only the oldest few that are *parked*, which means polled and not woken since. One that leaves without
+//! running passes its wake-up on. They may also have stalled, so a timer wakes the rest if none has run in time.
+//!
+//! A test's clock may stand still, so that the timer never fires. There each caller brings a few *spare* wake-ups, and
+//! offers wake all followers for as long as those last. The total work is still linear.
+//!
+//! **Fairness.** An executor may always run the youngest follower first. So the oldest parked follower is the *heir* if it
+//! was overtaken: the next grant is reserved for it, until the same timer fires.
 //!
 //! **Invalidation.** `forget` starts a new *epoch* if a fill has begun in the current one. A result serves the callers of
 //! the epoch in which its fill began, and of all earlier ones.
 
+use core::mem;
 use core::task::Waker;
-use core::{iter, mem};
 
 use slab::Slab;
 
+use crate::collections::tree::Tree;
 use crate::key::Key;
 use crate::leases::{Acquire, Watch};
+use crate::sync::IS_MODEL;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::wake_all;
 use crate::timers::Timer;
 
 /// An idle stripe keeps fewer flights than this, and an idle flight at most this many seats.
 pub(super) const KEPT_CAPACITY: usize = 16;
+/// A flight is a crowd once it has had more followers than this. A model has few threads, and must still form one.
+const SMALL_MAX: usize = if IS_MODEL { CROWD_WAKES } else { 16 };
+/// How many followers of a crowd an offer wakes. The last one can be stranded in the LIFO slot of a thread that blocks.
+const CROWD_WAKES: usize = 2;
+/// The spare wake-ups that each caller brings if the clock may stand still.
+pub(super) const SPARE_WAKES: usize = if IS_MODEL { 0 } else { 3 };
 
 pub(super) struct Flight<K: Key, T> {
     /// `None` while the flight has no callers, and is only kept for reuse.
@@ -36,6 +51,12 @@ pub(super) struct Flight<K: Key, T> {
     last: Option<usize>,
     arrivals: u64,
     followers: usize,
+    is_crowd: bool,
+    spare_wakes: usize,
+    /// The last seat that the search for parked followers has passed. It passes each seat only once.
+    searched: Option<usize>,
+    /// The followers that have parked after that search passed them, as their arrival numbers and seats.
+    parked_again: Tree<(u64, usize), ()>,
     epoch: u64,
     /// The callers of the current epoch that have no result yet.
     open: Counts,
@@ -47,8 +68,8 @@ pub(super) struct Flight<K: Key, T> {
     /// The arrival number of the youngest caller that has led.
     overtaker: u64,
     heir: Option<usize>,
-    /// Ends the heir's reservation.
-    pub(super) heir_timer: Timer,
+    /// Wakes all followers. It is set while an offer has an heir, or has left followers parked.
+    pub(super) offer_timer: Timer,
     /// The seat of the latest leader, and the tick at which it began.
     current: Option<(usize, u64)>,
     /// For how many ticks the flight keeps the current leader's lease valid. 0 until a fill has proved to be slow.
@@ -122,6 +143,10 @@ impl<K: Key, T> Flight<K, T> {
             last: None,
             arrivals: 0,
             followers: 0,
+            is_crowd: false,
+            spare_wakes: 0,
+            searched: None,
+            parked_again: Tree::default(),
             epoch: 0,
             open: Counts::default(),
             forgotten: 0,
@@ -129,7 +154,7 @@ impl<K: Key, T> Flight<K, T> {
             is_due: false,
             overtaker: 0,
             heir: None,
-            heir_timer: Timer::default(),
+            offer_timer: Timer::default(),
             current: None,
             allowance: 0,
             renewal_timer: Timer::default(),
@@ -142,7 +167,10 @@ impl<K: Key, T> Flight<K, T> {
     pub(super) fn retire(&mut self) -> Option<K> {
         if self.seats.capacity() > KEPT_CAPACITY {
             self.seats = Slab::new();
+            self.parked_again = Tree::default();
         }
+        self.is_crowd = false;
+        self.spare_wakes = 0;
         if self.renewal_timer.is_set() {
             self.renewal_timer.clear();
         }
@@ -172,7 +200,7 @@ impl<K: Key, T> Flight<K, T> {
 
     /// Adds a follower, and returns its seat.
     #[inline]
-    pub(super) fn join(&mut self) -> usize {
+    pub(super) fn join(&mut self, spare_wakes: usize) -> usize {
         self.arrivals += 1;
         let (arrival, epoch, previous) = (self.arrivals, self.epoch, self.last);
         let (lease, result, waker, next) = (None, None, None, None);
@@ -182,6 +210,8 @@ impl<K: Key, T> Flight<K, T> {
         self.followers += 1;
         self.open.followers += 1;
         self.open.newcomers += 1;
+        self.is_crowd |= self.followers > SMALL_MAX;
+        self.spare_wakes = self.spare_wakes.saturating_add(spare_wakes);
         at
     }
 
@@ -201,7 +231,17 @@ impl<K: Key, T> Flight<K, T> {
         deferred: &mut Deferred<K, T>,
     ) -> Option<Arc<T>> {
         deferred.replaced = self.seats[at].waker.replace(waker);
-        if self.has_result(at) { self.leave(at, deferred) } else { None }
+        if self.has_result(at) {
+            return self.leave(at, deferred);
+        }
+        if let Some(searched) = self.searched {
+            let seat = &self.seats[at];
+            let has_parked = seat.lease.is_none() && deferred.replaced.is_none();
+            if has_parked && seat.arrival <= self.seats[searched].arrival {
+                self.parked_again.insert((seat.arrival, at), ());
+            }
+        }
+        None
     }
 
     pub(super) fn has_result(&self, at: usize) -> bool {
@@ -214,12 +254,17 @@ impl<K: Key, T> Flight<K, T> {
         if !self.has_result(at) {
             self.unlink(at);
         }
-        let result = deferred.seat.insert(self.seats.remove(at)).result.take();
-        if self.heir == Some(at) {
-            self.wake_followers(deferred);
-        }
+        let seat = deferred.seat.insert(self.seats.remove(at));
+        let result = seat.result.take();
         if self.followers == 0 {
             self.withdraw(deferred);
+        } else if self.heir == Some(at) {
+            // The offer goes to the others, and its timer keeps running.
+            self.heir = None;
+            self.wake_for_offer(deferred);
+        } else if seat.waker.is_none() && self.offer_timer.is_set() && self.heir.is_none() {
+            // The offer may have woken this caller, so another one replaces it.
+            self.wake_oldest(1, deferred);
         }
         result
     }
@@ -230,6 +275,9 @@ impl<K: Key, T> Flight<K, T> {
         let Seat { previous, next, .. } = self.seats[at];
         *previous.map_or(&mut self.first, |previous| &mut self.seats[previous].next) = next;
         *next.map_or(&mut self.last, |next| &mut self.seats[next].previous) = previous;
+        if self.searched == Some(at) {
+            self.searched = previous;
+        }
         self.current.take_if(|(leader, _)| *leader == at);
         if self.first.is_none() {
             self.allowance = 0;
@@ -246,6 +294,9 @@ impl<K: Key, T> Flight<K, T> {
             self.open.followers -= is_open;
             self.open.newcomers -= usize::from(seat.arrival > self.forgotten);
             self.followers -= 1;
+            if self.searched.is_some() {
+                self.parked_again.remove((seat.arrival, at));
+            }
         }
     }
 
@@ -269,6 +320,9 @@ impl<K: Key, T> Flight<K, T> {
                 seat.result = Some(result.clone());
                 deferred.wakers.extend(seat.waker.take());
                 self.unlink(at);
+            } else if seat.lease.is_none() {
+                // A follower has the epoch of its arrival, so the result is too old for all that came after it.
+                break;
             }
         }
         self.allowance = 0;
@@ -287,6 +341,11 @@ impl<K: Key, T> Flight<K, T> {
         self.heir.is_none() && self.needs_poll()
     }
 
+    /// Records that the request was woken.
+    pub(super) fn mark_due(&mut self) {
+        self.is_due = true;
+    }
+
     fn needs_poll(&self) -> bool {
         match self.request {
             Request::Unsent => true,
@@ -298,7 +357,7 @@ impl<K: Key, T> Flight<K, T> {
     /// Takes the request if this follower should poll it. The follower then calls [`put_back`](Self::put_back).
     pub(super) fn take_request(&mut self, at: usize) -> Option<Request<K>> {
         (self.needs_poll() && self.heir.is_none_or(|heir| heir == at)).then(|| {
-            self.end_reservation();
+            self.end_offer();
             self.is_due = false;
             mem::replace(&mut self.request, Request::Taken)
         })
@@ -309,56 +368,88 @@ impl<K: Key, T> Flight<K, T> {
         self.followers > 1 && !self.has_result(at)
     }
 
-    /// Returns the request: `Unsent` if it has failed, or was granted and not sent again.
+    /// Puts back the request, which is `Unsent` if it has failed, or was granted and not sent again. Returns whether it
+    /// needs another poll, so that the caller must [offer](Self::offer) it.
     #[inline]
-    pub(super) fn put_back(&mut self, request: Request<K>, deferred: &mut Deferred<K, T>) {
+    #[must_use]
+    pub(super) fn put_back(&mut self, request: Request<K>, deferred: &mut Deferred<K, T>) -> bool {
         self.request = request;
         if self.followers == 0 {
             self.withdraw(deferred);
-        } else if self.needs_poll() {
-            self.wake_followers(deferred);
+            return false;
         }
+        self.needs_poll()
     }
 
     #[inline]
     fn withdraw(&mut self, deferred: &mut Deferred<K, T>) {
-        self.end_reservation();
+        self.end_offer();
         if let Request::Queued(..) = self.request {
             deferred.request = Some(mem::replace(&mut self.request, Request::Unsent));
         }
     }
 
-    /// Wakes those who may poll the request, which can make progress. Returns whether it is reserved for an heir.
+    /// Wakes followers to poll the request, if it needs that. Returns whether the caller must set the offer's timer.
     pub(super) fn offer(&mut self, deferred: &mut Deferred<K, T>) -> bool {
-        self.is_due = true;
-        let waiting = iter::successors(self.first, |at| self.seats[*at].next);
-        let mut overtaken = waiting.take_while(|at| self.seats[*at].arrival < self.overtaker);
-        let is_live =
-            |at: &usize| self.seats[*at].lease.is_none() && self.seats[*at].waker.is_some();
-        self.heir = self.heir.or_else(|| overtaken.find(is_live));
-        match self.heir {
-            Some(heir) => deferred.wakers.extend(self.seats[heir].waker.take()),
-            None => self.wake_followers(deferred),
+        if !self.is_unattended() {
+            return false;
         }
-        self.heir.is_some()
+        // An unsent request has no grant to reserve.
+        if let Request::Queued(..) = self.request {
+            self.heir = self.oldest_parked().filter(|at| self.seats[*at].arrival < self.overtaker);
+        }
+        if self.heir.is_some() {
+            self.wake_oldest(1, deferred);
+            return true;
+        }
+        self.wake_for_offer(deferred);
+        self.oldest_parked().is_some()
+    }
+
+    /// Wakes the followers that get an offer without an heir.
+    fn wake_for_offer(&mut self, deferred: &mut Deferred<K, T>) {
+        self.wake_oldest(if self.is_crowd { CROWD_WAKES } else { SMALL_MAX }, deferred);
+        self.spare_wakes -= self.wake_oldest(self.spare_wakes, deferred);
     }
 
     /// Wakes all followers in arrival order, and lets any of them take the request.
     pub(super) fn wake_followers(&mut self, deferred: &mut Deferred<K, T>) {
-        self.end_reservation();
-        let mut cursor = self.first;
-        while let Some(seat) = cursor.map(|at| &mut self.seats[at]) {
-            if seat.lease.is_none() {
-                deferred.wakers.extend(seat.waker.take());
+        self.end_offer();
+        self.wake_oldest(self.followers, deferred);
+    }
+
+    /// Wakes up to `limit` parked followers, and returns their number.
+    fn wake_oldest(&mut self, limit: usize, deferred: &mut Deferred<K, T>) -> usize {
+        for woken in 0..limit {
+            let Some(at) = self.oldest_parked() else { return woken };
+            let seat = &mut self.seats[at];
+            self.parked_again.remove((seat.arrival, at));
+            deferred.wakers.extend(seat.waker.take());
+        }
+        limit
+    }
+
+    /// Returns the oldest parked follower. Any number of hung leaders and stalled followers can precede it, so the search
+    /// resumes where it last stopped.
+    fn oldest_parked(&mut self) -> Option<usize> {
+        if let Some((_, at)) = self.parked_again.first() {
+            return Some(at);
+        }
+        loop {
+            let at = self.searched.map_or(self.first, |searched| self.seats[searched].next)?;
+            let seat = &self.seats[at];
+            if seat.lease.is_none() && seat.waker.is_some() {
+                return Some(at);
             }
-            cursor = seat.next;
+            self.searched = Some(at);
         }
     }
 
     #[inline]
-    fn end_reservation(&mut self) {
-        if self.heir.take().is_some() {
-            self.heir_timer.clear();
+    fn end_offer(&mut self) {
+        if self.offer_timer.is_set() {
+            self.offer_timer.clear();
+            self.heir = None;
         }
     }
 

@@ -37,6 +37,9 @@ use crate::sync::std_arc::Arc;
 /// get a clone of the result. If the leader is dropped, panics or hangs, exactly one waiter runs its own fill instead.
 /// Nothing is spawned, so a fill can borrow from its caller. To take part without a closure, use [`join`](Self::join).
 ///
+/// In a flight that has had more than 16 waiters, a takeover wakes only the oldest two at first. If those are no longer
+/// polled, it is delayed by up to 100 ms on the clock of the leases.
+///
 /// Results are not cached. To share errors too, use a `T` such as `Result<Page, SharedError>`, with [`SharedError`].
 ///
 /// # Example

@@ -5,7 +5,7 @@ use core::hash::Hash;
 use core::task::Waker;
 use core::time::Duration;
 
-use super::flight::{Deferred, Flight, KEPT_CAPACITY};
+use super::flight::{Deferred, Flight, KEPT_CAPACITY, SPARE_WAKES};
 use crate::collections::key_index::KeyIndex;
 use crate::collections::slots::Slots;
 use crate::key::Key;
@@ -15,8 +15,8 @@ use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::{wake_all, weak_waker};
 
-/// A grant is reserved for an heir for this long, or for a sixteenth of the term if that is less.
-const RESERVATION_MAX: Duration = Duration::from_millis(100);
+/// An offer waits this long for the followers that it has woken, or for a sixteenth of the term if that is less.
+const OFFER_MAX: Duration = Duration::from_millis(100);
 /// No holder can have a longer term, so one that is longer stands for the longest that the leases allow.
 const TERM_MAX: Duration = Duration::from_secs(13 * 24 * 3600 * 4 / 5);
 
@@ -26,6 +26,8 @@ pub(super) struct Shared<K: Key, T> {
     pub(super) holder: Holder<K>,
     /// In ticks.
     term: u64,
+    /// The spare wake-ups that each caller brings to its flight.
+    pub(super) spare_wakes: usize,
     stripes: Striped<Stripe<K, T>>,
     /// One listener for all fills, so that those of different keys share no lock.
     shutdown: Lock<Listener>,
@@ -153,7 +155,10 @@ impl<K: Key, T: Send + Sync + 'static> Shared<K, T> {
         let term = if term > TERM_MAX { max_term * 4 / 5 } else { term };
         let (holder, term) = (leases.holder(name, term), leases.rate().ticks_floor(term));
         let (stripes, shutdown) = (Striped::default(), Lock::new(leases.shutdown()));
-        let shared = Arc::new(Self { leases, holder, term, stripes, shutdown });
+        let driver = leases.timebase().driver();
+        let may_stand_still = driver.is_simulated || !driver.is_system_time;
+        let spare_wakes = if may_stand_still { SPARE_WAKES } else { 0 };
+        let shared = Arc::new(Self { leases, holder, term, spare_wakes, stripes, shutdown });
         shared.watch_shutdown();
         shared
     }
@@ -179,14 +184,25 @@ impl<K: Key, T: Send + Sync + 'static> Shared<K, T> {
         weak_waker(Arc::downgrade(self), move |shared| act(shared, id))
     }
 
-    /// Wakes the followers that may poll the flight's request, which can make progress.
+    /// Records that the flight's request can make progress, and offers it.
+    pub(super) fn wake_request(self: &Arc<Self>, id: FlightId) {
+        self.offer_after(id, Flight::mark_due);
+    }
+
+    /// Wakes followers to poll the flight's request. If one is polling it already, that one offers it afterwards.
     pub(super) fn offer(self: &Arc<Self>, id: FlightId) {
-        let reserved = self.leases.rate().ticks_floor(RESERVATION_MAX).min(self.term / 16);
-        let until = self.leases.now().saturating_add(reserved);
+        self.offer_after(id, |_| ());
+    }
+
+    /// Changes the flight and offers its request under one lock, so that no follower takes a grant ahead of the heir.
+    fn offer_after(self: &Arc<Self>, id: FlightId, change: fn(&mut Flight<K, T>)) {
+        let ticks = self.leases.rate().ticks_floor(OFFER_MAX).min(self.term / 16);
+        let until = self.leases.now().saturating_add(ticks);
         self.update(id, |flight, deferred| {
+            change(flight);
             if flight.offer(deferred) {
                 let to_all = || self.waker(id, |it, id| _ = it.update(id, Flight::wake_followers));
-                flight.heir_timer.set(self.leases.timebase(), until, to_all);
+                flight.offer_timer.set(self.leases.timebase(), until, to_all);
             }
         });
     }

@@ -3,6 +3,7 @@
 mod actors;
 mod flights;
 mod flights_arrivals;
+mod flights_crowds;
 mod flights_limits;
 mod flights_simulation;
 mod joining;
