@@ -4,6 +4,7 @@
 //! catches n². It passes n log n in total, and a single step where the load outgrows a cache or the index.
 
 mod leases;
+mod overload;
 mod patterns;
 
 use std::hint::black_box;
@@ -110,6 +111,7 @@ fn main() -> ExitCode {
     println!("{:64} {:>10} {:>10}", "n", sizes[0], sizes[1]);
     leases::measure(&mut run);
     patterns::CASES.iter().for_each(|(name, time)| run.measure(name, time));
+    overload::CASES.iter().for_each(|(name, time)| run.measure(name, time));
     if !HAS_EVENTS.load(Ordering::Relaxed) {
         println!(
             "No tracing event was emitted. To measure with them, pass --all-features to Cargo."

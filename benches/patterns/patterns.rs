@@ -16,7 +16,7 @@ use crate::{TERM, leases, mean, queued};
 const STEP: Duration = Duration::from_micros(100);
 
 /// Returns the time of one operation at a size.
-type Case = fn(u32) -> Duration;
+pub(crate) type Case = fn(u32) -> Duration;
 
 pub(crate) const CASES: &[(&str, Case)] = &[
     ("register and remove, n entries", registering),
