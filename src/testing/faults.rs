@@ -270,7 +270,7 @@ impl<K: Send + Sync + 'static> Client<K> for Network<K> {
         self.run();
     }
 
-    // Bypasses the simulated network: it only feeds metrics, and must not consume the seed's random numbers.
+    // Bypasses the simulated network: it is no response, and must not consume the seed's random numbers.
     fn queued(&self, message: &Message<K>) {
         let client = self.state.lock().client.clone();
         if let Some(client) = client.and_then(|client| client.upgrade()) {

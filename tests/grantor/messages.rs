@@ -151,6 +151,25 @@ impl Grantor<u64> for ByHand {
 }
 
 #[test]
+fn a_request_that_is_queued_after_its_release_is_withdrawn_again() {
+    let (clock, grantor) = (ManualClock::new(), ByHand::default());
+    let table = LeaseTable::<u64>::builder().clock(clock.clone()).sweep_by_hand().build().unwrap();
+    let leases = Leases::with_table(grantor.clone(), table.clone());
+    let next = || grantor.0.lock().unwrap().pop();
+    drop(Task::waiting(leases.holder("ann", TERM).acquire(1)));
+    let Some(Request::Release(release)) = next() else { panic!("it is withdrawn") };
+    let Some(Request::Ask(late)) = next() else { panic!("it asks first") };
+    release.released();
+
+    late.queued();
+    assert!(next().is_none(), "`queued` must not call the grantor");
+    clock.advance(timing().attempt() / 2);
+    while table.sweep(100).unwrap().more {}
+    let Some(Request::Release(release)) = next() else { panic!("it stays queued") };
+    assert_eq!(release.id(), late.id());
+}
+
+#[test]
 fn a_grantor_may_refuse_a_request_for_good_and_take_a_grant_back() {
     let (clock, grantor) = (ManualClock::new(), ByHand::default());
     let table = LeaseTable::<u64>::builder().clock(clock.clone()).sweep_by_hand().build().unwrap();

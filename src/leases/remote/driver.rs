@@ -182,7 +182,12 @@ impl<K: Key> Client<K> for Remote<K> {
     }
 
     fn queued(&self, message: &Message<K>) {
-        self.state.lock().queued(message);
+        let ctx = self.ctx();
+        let must_release = self.state.lock().queued(message, &ctx);
+        if must_release {
+            // The timer sends it, as the grantor may hold a lock that `submit` needs.
+            self.run_at(ctx.now);
+        }
     }
 
     fn renew_now(&self, message: &Message<K>) {

@@ -110,6 +110,8 @@ struct Question<K> {
 /// All that one process has asked of a grantor.
 pub(super) struct RemoteState<K> {
     pub(super) tenures: BTreeMap<HolderId, RemoteTenure<K>>,
+    /// How many of them [are held](RemoteTenure::is_held).
+    held: usize,
     /// The tenures that have collected a plain lease, by the hash of its key. No id is `None`, which only begins a range.
     by_key: BTreeSet<(u64, Option<HolderId>)>,
     releases: BTreeMap<RequestId, PendingRelease<K>>,
@@ -132,6 +134,7 @@ impl<K> RemoteState<K> {
     pub(super) fn new(rate: TickRate) -> Self {
         Self {
             tenures: BTreeMap::new(),
+            held: 0,
             by_key: BTreeSet::new(),
             releases: BTreeMap::new(),
             questions: BTreeMap::new(),
@@ -152,7 +155,11 @@ impl<K> RemoteState<K> {
 
     /// Returns whether the grantor has confirmed the end of all that it has granted, to one scope or to any.
     pub(super) fn is_settled(&self, scope: Option<ScopeId>) -> bool {
-        let held = self.tenures.values().filter(|it| it.token().is_some() && !it.is_released);
+        if scope.is_none() {
+            // This runs after each change during a shutdown, so it must not scan the waiters.
+            return self.held == 0 && self.releases.is_empty();
+        }
+        let held = self.tenures.values().filter(|it| it.is_held());
         !self.releases.keys().chain(held.map(|it| &it.call.id)).any(|id| is_in(*id, scope))
     }
 
@@ -194,6 +201,7 @@ impl<K> RemoteState<K> {
         self.metrics.ended(tenure, ctx.now);
         self.due_queue.remove(DueItem::Tenure(id));
         let notice = tenure.notice.clone();
+        self.held -= usize::from(tenure.is_held());
         if !mem::replace(&mut tenure.is_released, true) {
             let (call, promised_until) = (tenure.call.with_same_id(), tenure.limits.promised_until);
             self.send_release(call, promised_until, ctx);
@@ -502,11 +510,22 @@ impl<K: 'static> RemoteState<K> {
         message.sender.filter(|id| self.tenures.get(id).is_some_and(|it| it.call.id == message.id))
     }
 
-    /// Records that the grantor has queued a request.
-    pub(super) fn queued(&mut self, message: &Message<K>) {
+    /// Records that the grantor has queued a request. Returns whether that makes a release due.
+    pub(super) fn queued(&mut self, message: &Message<K>, ctx: &SendContext<K>) -> bool {
         if let Some(tenure) = self.sender_of(message).and_then(|id| self.tenures.get_mut(&id)) {
             self.metrics.queued(tenure);
+            return false;
         }
+        if self.releases.contains_key(&message.id) {
+            return false;
+        }
+        // A repeated message has arrived after its release. It would wait for as long as the key is held.
+        let call = RemoteCall::of(message);
+        let until = ctx.now.saturating_add(ctx.timing.promise);
+        let first_valid = call.number + 1;
+        self.releases.entry(message.id).or_insert(PendingRelease { call, until, first_valid });
+        self.due_queue.set(DueItem::Release(message.id), ctx.now);
+        true
     }
 
     /// Renews a grant now, as it was revoked or taken over.
@@ -527,9 +546,10 @@ impl<K: 'static> RemoteState<K> {
         answer: Answer,
         ctx: &SendContext<K>,
     ) {
-        let Self { tenures, metrics, effects, rate, .. } = self;
+        let Self { tenures, held, metrics, effects, rate, .. } = self;
         let Some(tenure) = tenures.get_mut(&sender) else { return };
         let now = ctx.now;
+        let was_held = tenure.is_held();
         let is_accepted =
             matches!(answer, Answer::Granted { .. } | Answer::Kept(_) | Answer::Revoked { .. });
         match (answer, &tenure.stage) {
@@ -578,6 +598,7 @@ impl<K: 'static> RemoteState<K> {
             }
             _ => {}
         }
+        *held = *held + usize::from(tenure.is_held()) - usize::from(was_held);
         // A grant that was too old to use is asked for again, and that message still needs the value.
         if is_accepted && tenure.token().is_some() {
             tenure.value.acknowledge(message.number, &mut effects.wakers);

@@ -85,6 +85,11 @@ impl<K> RemoteTenure<K> {
         self.granted().map(|grant| grant.token)
     }
 
+    /// Returns whether it has a grant whose release is still to be sent.
+    pub(super) fn is_held(&self) -> bool {
+        self.granted().is_some() && !self.is_released
+    }
+
     /// Returns the grant if it is valid for its holder. If not, it never is again.
     pub(super) fn valid_grant(&self, now: u64) -> Option<&RemoteGrant> {
         self.granted().filter(|grant| grant.check(now, self.margin).is_some())
