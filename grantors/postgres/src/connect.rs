@@ -33,6 +33,12 @@ use crate::schema::{DEFAULT, Schema};
 ///
 /// [`ConnectError`], which says what to do.
 ///
+/// # Cancel safety
+///
+/// For connecting, see [`Connect`](Connect#cancel-safety). Dropping a request for a lease withdraws it, even if its
+/// grant is on the way. So a `select!` loop that makes a new request more often than once per round trip never wins
+/// even a free key. Pin the request outside the loop.
+///
 /// # Example
 ///
 /// ```no_run
@@ -67,6 +73,11 @@ fn variable(name: &str) -> Option<OsString> {
 }
 
 /// The settings of a connection, which is made when this is awaited. [`connect`] returns it.
+///
+/// # Cancel safety
+///
+/// If the future is dropped after its first poll, the login and any migration still complete, and the connection
+/// then closes.
 #[must_use = "the connection is made when this is awaited"]
 pub struct Connect<K = String> {
     settings: Result<Settings, ConnectError>,
@@ -146,15 +157,17 @@ impl<K: Key + fmt::Display> Connect<K> {
     /// # Errors
     ///
     /// [`ConnectError`], which says what to do.
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`Connect`](Connect#cancel-safety).
     pub async fn connection(self) -> Result<Connection<K>, ConnectError> {
         let start = |address: Address, space, timing| async move {
             let schema = address.schema.clone();
             let (sender, events) = mpsc::unbounded_channel();
             let worker = Worker::start(address, (space, timing), (sender.clone(), events)).await?;
-            Ok((
-                Connection { events: sender, timing, schema, installed: worker.installed() },
-                worker.run(),
-            ))
+            let (queue, installed) = (worker.queue(), worker.installed());
+            Ok((Connection { queue, events: sender, timing, schema, installed }, worker.run()))
         };
         self.open(start).await
     }
@@ -205,6 +218,10 @@ impl Connect {
     /// # Errors
     ///
     /// [`ConnectError`], which says what to do.
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`Connect`](Connect#cancel-safety).
     ///
     /// # Example
     ///

@@ -7,8 +7,9 @@ use leasehold::Key;
 use leasehold::grantor::{Grantor, Request, Timing};
 use tokio::sync::mpsc::UnboundedSender;
 
+use crate::driver::entry::Entry;
 use crate::driver::event::Event;
-use crate::driver::queue::Entry;
+use crate::driver::queue::SharedQueue;
 use crate::limits::{MAX_HOLDER, MAX_KEY, check_text};
 use crate::migration::{Installed, POOLS};
 use crate::schema::Schema;
@@ -33,7 +34,8 @@ use crate::schema::Schema;
 /// # }
 /// ```
 pub struct Connection<K: Key = String> {
-    pub(crate) events: UnboundedSender<Event<K>>,
+    pub(crate) queue: Arc<SharedQueue<K>>,
+    pub(crate) events: UnboundedSender<Event>,
     pub(crate) timing: Timing,
     pub(crate) schema: Schema,
     /// The schema as it was when this connected.
@@ -48,25 +50,26 @@ impl<K: Key + fmt::Display> Grantor<K> for Connection<K> {
         if let Request::Ask(ask) = &request {
             storable = storable.and(check_text("holder's name", ask.holder(), MAX_HOLDER));
         }
-        let event = match (request, storable) {
+        let entry = match (request, storable) {
             (Request::Ask(ask), Err(reason)) => return ask.failed(&reason),
             (Request::Find(find), Err(_)) => return find.not_held(),
             (Request::Release(release), Err(_)) => return release.released(),
             (Request::List(list), Err(_)) => return list.listed(Vec::new()),
-            (Request::List(list), Ok(())) => Event::List(key, list),
             (
                 request @ (Request::Ask(_)
                 | Request::Renew(_)
                 | Request::Release(_)
                 | Request::Revoke(_)
-                | Request::Find(_)),
+                | Request::Find(_)
+                | Request::List(_)),
                 _,
-            ) => Event::Request(Entry::new(key, request)),
+            ) => Entry::new(key, request),
             // A kind from a newer `leasehold`. Dropping a request tells its sender that the outcome is unknown.
             _ => return,
         };
-        // The same holds if the driver is gone.
-        let _ = self.events.send(event);
+        if self.queue.submit(entry) {
+            let _ = self.events.send(Event::Submitted);
+        }
     }
 
     fn store_name(&self) -> Option<&str> {

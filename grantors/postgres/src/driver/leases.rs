@@ -7,8 +7,8 @@ use leasehold::grantor::{Payload, Pool, Request};
 use tokio_postgres::Error;
 use tokio_postgres::types::{ToSql, Type};
 
+use super::entry::Entry;
 use super::exchange::{Answer, Setting, Verdict, is_unencodable, micros, patience, transact};
-use super::queue::Entry;
 use crate::link::Link;
 use crate::migration::POOLS;
 
@@ -56,7 +56,7 @@ impl<'a> Columns<'a> {
                     "revoke"
                 }
                 Request::Find(_) => "find",
-                _ => unreachable!("`Connection::submit` queues no other kind"),
+                _ => unreachable!("`Queue::take` returns no other kind"),
             });
             columns.values.push(match request {
                 Request::Ask(ask) => ask.value().cloned(),

@@ -3,31 +3,25 @@
 //! A listing can be large, so it has a statement of its own, and renewals go out between two rounds of listings. Changes
 //! arrive as notifications. Behind a pooler there are none, and a digest of each watched prefix is polled instead.
 
-use std::collections::VecDeque;
 use std::mem::take;
 use std::sync::Arc;
 use std::task::Waker;
 
 use futures_util::future::{OptionFuture, join, join_all};
 use leasehold::Token;
-use leasehold::grantor::{List, Listed, Timing};
+use leasehold::grantor::{Listed, Request};
 use tokio::time::Instant;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Error, Row};
 
+use super::entry::Entry;
 use super::exchange::{Failure, Setting, is_unencodable, transact};
 use crate::link::Link;
 
 /// How many listings share a round trip.
-const ROUND: usize = 16;
+pub(super) const ROUND: usize = 16;
 /// How often digests are polled in each promise.
 const POLLS: u32 = 20;
-
-struct Pending<K> {
-    prefix: Arc<str>,
-    list: List<K>,
-    expires: Instant,
-}
 
 /// An observer that has a listing, and wants to be woken once when that is outdated.
 struct Watch {
@@ -37,34 +31,20 @@ struct Watch {
     expires: Instant,
 }
 
-pub(super) struct Listings<K> {
-    pending: VecDeque<Pending<K>>,
+pub(super) struct Listings {
     watches: Vec<Watch>,
     next_poll: Instant,
     /// The number of the link on which the watches were registered.
     link: u64,
 }
 
-impl<K> Listings<K> {
+impl Listings {
     pub(super) fn new() -> Self {
-        Self { pending: VecDeque::new(), watches: Vec::new(), next_poll: Instant::now(), link: 0 }
+        Self { watches: Vec::new(), next_poll: Instant::now(), link: 0 }
     }
 
-    pub(super) fn add(&mut self, prefix: Arc<str>, list: List<K>, timing: Timing) {
-        let now = Instant::now();
-        // Senders repeat a request after one attempt, so an outage would pile them up.
-        while self.pending.front().is_some_and(|oldest| oldest.expires < now) {
-            self.pending.pop_front();
-        }
-        self.pending.push_back(Pending { prefix, list, expires: now + timing.attempt() });
-    }
-
-    /// Returns when [`run`](Self::run) has work to do.
-    pub(super) fn next(&self, link: &Link) -> Option<Instant> {
-        if self.pending.is_empty() { self.poll_at(link) } else { Some(Instant::now()) }
-    }
-
-    fn poll_at(&self, link: &Link) -> Option<Instant> {
+    /// Returns when the digests are polled next.
+    pub(super) fn poll_at(&self, link: &Link) -> Option<Instant> {
         (!link.is_notified && !self.watches.is_empty()).then_some(self.next_poll)
     }
 
@@ -80,7 +60,12 @@ impl<K> Listings<K> {
     }
 
     /// Answers one round of requests, and polls if that is due. A request that fails is dropped, and its sender retries.
-    pub(super) async fn run(&mut self, link: &Link, setting: Setting<'_>) -> Result<(), Failure> {
+    pub(super) async fn run<K>(
+        &mut self,
+        link: &Link,
+        setting: Setting<'_>,
+        round: Vec<Entry<K>>,
+    ) -> Result<(), Failure> {
         if self.link != link.number {
             // Notifications were lost with the previous connection.
             self.link = link.number;
@@ -88,8 +73,7 @@ impl<K> Listings<K> {
         }
         let now = Instant::now();
         self.watches.retain(|watch| watch.expires > now);
-        let round = self.pending.drain(..self.pending.len().min(ROUND));
-        let round = join_all(round.map(|pending| answer(link, setting, pending)));
+        let round = join_all(round.into_iter().map(|entry| answer(link, setting, entry)));
         let is_due = self.poll_at(link).is_some_and(|at| at <= now);
         // Pipelined, as the caller's timeout allows for one round trip.
         let poll = OptionFuture::from(is_due.then(|| self.poll(link, setting)));
@@ -128,9 +112,9 @@ impl<K> Listings<K> {
 async fn answer<K>(
     link: &Link,
     setting: Setting<'_>,
-    pending: Pending<K>,
+    entry: Entry<K>,
 ) -> Result<Option<Watch>, Error> {
-    let Pending { prefix, list, .. } = pending;
+    let Entry { key: prefix, request: Request::List(list), .. } = entry else { return Ok(None) };
     // Both functions see the same snapshot. An empty listing has one row, with only the digest.
     let statement = "SELECT * FROM {schema}.digest_values($1, $2) LEFT JOIN {schema}.list_leases($1, $2) ON true";
     let rows = match query(link, setting, statement, (&pattern(&prefix), Type::TEXT)).await {

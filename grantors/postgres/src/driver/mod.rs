@@ -2,6 +2,8 @@
 //!
 //! It serves leases. Job queues have a driver of their own, which shares [`session`], [`exchange`], [`sweep`] and [`exit`].
 
+mod batch;
+pub(crate) mod entry;
 pub(crate) mod event;
 pub(crate) mod exchange;
 pub(crate) mod exit;

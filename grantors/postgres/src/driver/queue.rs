@@ -1,175 +1,294 @@
-//! The requests that have no answer yet, and when each is to be sent.
+//! The requests that wait to be sent, and which of them the next statement carries.
+//!
+//! Callers add their requests themselves, under a lock. With a channel, they could submit and withdraw requests faster
+//! than the driver's thread reads them. Here a release cancels an unsent request on its caller's thread, and any other
+//! message replaces the previous one with its id. So the queue holds the live requests, and the releases of those that
+//! were sent, even while the server is down. Queries are never withdrawn, so they expire instead.
+//!
+//! Each [`Lane`] is indexed by due time, and [`Queue::take`] divides a statement among the lanes. No operation scans
+//! the backlog.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use leasehold::grantor::Request;
+use leasehold::grantor::{Pool, Request, Timing};
 use tokio::time::Instant;
 
-use super::exit::Unconfirmed;
+use super::batch::Limits;
+use super::entry::{Entry, Lane};
+use super::exchange::shielded;
 
-/// A request that has no answer yet.
-pub(crate) struct Entry<K> {
-    pub(crate) key: Arc<str>,
-    pub(crate) request: Request<K>,
-    /// By which requests for one resource are sent in their order.
-    number: u64,
-    began: Instant,
-    /// Since when its row was locked at each look.
-    busy: Option<Instant>,
-    /// When it is sent next.
-    next: Instant,
-    /// When it is sent at the latest, if it waits: otherwise it loses its place in the queue of the resource.
-    refresh: Option<Instant>,
-    /// Of a release.
-    _unconfirmed: Option<Unconfirmed>,
-}
+/// While renewals are backlogged, the other requests get one in this many of their usual places.
+const SHARE_BESIDE_RENEWALS: usize = 8;
+/// While releases are backlogged, new requests get one in this many places. Each of them may cause another release, so
+/// the releases must get most.
+const SHARE_BESIDE_RELEASES: usize = 4;
 
-impl<K> Entry<K> {
-    /// Returns for how long there has been no answer.
-    pub(crate) fn age(&self) -> Duration {
-        self.began.elapsed()
+/// The queue of a connection, which its callers share with the driver.
+pub(crate) struct SharedQueue<K>(Mutex<Queue<K>>);
+
+impl<K> SharedQueue<K> {
+    pub(crate) fn new(timing: Timing) -> Arc<Self> {
+        Arc::new(Self(Mutex::new(Queue::new(timing.attempt()))))
     }
 
-    /// Returns whether the request has waited in the queue of its resource.
-    pub(crate) fn has_waited(&self) -> bool {
-        self.refresh.is_some()
+    pub(super) fn lock(&self) -> MutexGuard<'_, Queue<K>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes whether its row is locked. Returns for how long it has been so.
-    pub(crate) fn note_busy(&mut self, is_busy: bool) -> Duration {
-        self.busy = is_busy.then(|| self.busy.unwrap_or_else(Instant::now));
-        self.busy.map_or(Duration::ZERO, |since| since.elapsed())
+    /// Adds a request. Returns whether the caller must wake the driver.
+    pub(crate) fn submit(&self, mut entry: Entry<K>) -> bool {
+        let mut queue = self.lock();
+        let older = queue.remove(entry.id());
+        // The id decides, not the message: an earlier copy of a repeated request may have been granted.
+        let is_unsent = |older: &Entry<K>| older.is_ask() && !queue.sent.contains(&older.id());
+        if entry.is_release() && older.as_ref().is_some_and(is_unsent) {
+            drop(queue);
+            if let Request::Release(release) = entry.request {
+                release.released();
+            }
+            return false;
+        }
+        queue.last_number += 1;
+        entry.number = queue.last_number;
+        if let Some(older) = &older {
+            entry.supersede(older);
+        }
+        // Each query removes up to two expired ones, so they stay bounded while the driver is busy.
+        let expired = [queue.pop_expired(entry.lane), queue.pop_expired(entry.lane)];
+        queue.insert(entry);
+        let must_wake = take(&mut queue.is_parked);
+        drop(queue);
+        shielded(|| drop((older, expired)));
+        must_wake
     }
 
-    pub(crate) fn new(key: Arc<str>, request: Request<K>) -> Self {
-        let _unconfirmed = matches!(request, Request::Release(_)).then(Unconfirmed::new);
-        let now = Instant::now();
-        Self {
-            key,
-            request,
-            number: 0,
-            began: now,
-            busy: None,
-            next: now,
-            refresh: None,
-            _unconfirmed,
+    /// Puts back a request that was taken, unless a newer message with its id has arrived meanwhile.
+    pub(super) fn put_back(&self, mut entry: Entry<K>) {
+        entry.lane = Lane::of(&entry.request);
+        let mut queue = self.lock();
+        let Some(mut newer) = queue.remove(entry.id()) else { return queue.insert(entry) };
+        newer.supersede(&entry);
+        queue.insert(newer);
+        drop(queue);
+        shielded(|| drop(entry));
+    }
+
+    /// Drops up to `limit` expired queries of each kind.
+    pub(super) fn expire(&self, limit: usize) {
+        let mut expired = Vec::new();
+        let mut queue = self.lock();
+        for lane in [Lane::Lookup, Lane::Listing] {
+            expired.extend((0..limit).map_while(|_| queue.pop_expired(lane)));
+        }
+        drop(queue);
+        for entry in expired {
+            shielded(|| drop(entry));
         }
     }
 }
 
-/// The entries, in the order in which they are sent.
-///
-/// Of the requests that wait for one resource, the process often asks for its first one only. The others keep their
-/// places by a message now and then.
-pub(crate) struct Queue<K> {
-    entries: BTreeMap<(Arc<str>, u64), Entry<K>>,
-    /// By ids.
-    places: HashMap<u128, (Arc<str>, u64)>,
-    last: u64,
+pub(super) struct Queue<K> {
+    /// By id. The three fields below index these, and only `insert` and `remove` change any of the four.
+    entries: BTreeMap<u128, Entry<K>>,
+    /// The ids in each lane, by due time and number.
+    lanes: [BTreeMap<(Instant, u64), u128>; Lane::COUNT],
+    /// The ids of the requests that wait at the server, by key and number.
+    waiters: BTreeMap<(Arc<str>, u64), u128>,
+    /// The entries of the release lane, by [`resource`] and number.
+    releasing: BTreeSet<(Arc<str>, u64)>,
+    /// The ids for which the server may have a grant or a waiter.
+    sent: BTreeSet<u128>,
+    /// The keys of the last statement. Their first waiters may have changed.
+    touched: Vec<Arc<str>>,
+    last_number: u64,
+    /// The age at which a query has been abandoned, because its sender would have repeated it otherwise.
+    query_ttl: Duration,
+    /// The driver is connected and asleep, so the next request must wake it.
+    is_parked: bool,
 }
 
 impl<K> Queue<K> {
-    pub(crate) fn new() -> Self {
-        Self { entries: BTreeMap::new(), places: HashMap::new(), last: 0 }
+    fn new(query_ttl: Duration) -> Self {
+        Self {
+            entries: BTreeMap::new(),
+            lanes: Default::default(),
+            waiters: BTreeMap::new(),
+            releasing: BTreeSet::new(),
+            sent: BTreeSet::new(),
+            touched: Vec::new(),
+            last_number: 0,
+            query_ttl,
+            is_parked: false,
+        }
     }
 
-    /// Adds a new request. It replaces the one before it about the same grant, which is returned: the newest message
-    /// gets the answer.
-    pub(crate) fn add(&mut self, mut entry: Entry<K>) -> Option<Entry<K>> {
-        // The keys may differ: a request names the gate of a pool, and its renewal a slot.
-        let older =
-            self.places.get(&entry.request.id().get()).and_then(|it| self.entries.remove(it));
-        self.last += 1;
-        entry.number = older.as_ref().map_or(self.last, |older| older.number);
-        self.insert(entry);
-        older
+    /// Returns when the next entry is due, and has the next submission wake the driver. Nothing may be in flight.
+    pub(super) fn park(&mut self) -> Option<Instant> {
+        // Only the first waiter for a key polls.
+        for key in take(&mut self.touched) {
+            let first = self.waiters_for(&key).next().map(|entry| (entry.id(), entry.poll_at));
+            if let Some((id, Some(poll_at))) = first {
+                self.advance(id, poll_at);
+            }
+        }
+        self.is_parked = true;
+        self.lanes.iter().filter_map(|lane| lane.keys().next()).map(|(due, _)| *due).min()
     }
 
-    fn insert(&mut self, entry: Entry<K>) -> Option<Entry<K>> {
-        let place = (entry.key.clone(), entry.number);
-        self.places.insert(entry.request.id().get(), place.clone());
-        self.entries.insert(place, entry)
+    /// Takes the requests of the next statement.
+    pub(super) fn take(&mut self, limits: Limits, now: Instant) -> Vec<Entry<K>> {
+        self.is_parked = false;
+
+        // 1. Renewals. After a failure they go alone, as the other requests may have made the statement time out.
+        let mut batch = self.take_due(Lane::Renewal, limits.renewals, now);
+        if batch.iter().any(|renewal| renewal.has_failed) {
+            return batch;
+        }
+        let mut room = limits.others;
+        if self.is_due(Lane::Renewal, now) {
+            room = room.div_ceil(SHARE_BESIDE_RENEWALS);
+        }
+
+        // 2. Releases, which leave a share for new requests.
+        let has_asks = self.is_due(Lane::Ask, now);
+        let has_others = has_asks || self.is_due(Lane::Lookup, now);
+        let share = if has_others { room / SHARE_BESIDE_RELEASES } else { 0 };
+        let releases = self.take_due(Lane::Release, room - share, now);
+        room -= releases.len();
+        batch.extend(releases);
+
+        // 3. Lookups and asks divide the rest.
+        let lookups = self.take_due(Lane::Lookup, if has_asks { room / 2 } else { room }, now);
+        let asks = self.take_due(Lane::Ask, room - lookups.len(), now);
+        let has_more_releases = self.is_due(Lane::Release, now);
+        for mut entry in lookups.into_iter().chain(asks) {
+            if has_more_releases && entry.poll_at.is_none() && self.is_behind_release(&entry) {
+                // It would find its key held by a lease that this process has dropped. It queues behind that release,
+                // and so do the later requests for its key.
+                entry.lane = Lane::Release;
+                self.insert(entry);
+            } else {
+                batch.push(entry);
+            }
+        }
+
+        self.sent.extend(batch.iter().filter(|entry| entry.is_ask()).map(Entry::id));
+        self.touched.extend(batch.iter().map(|entry| entry.key.clone()));
+        // The database serves the requests for one key in this order.
+        batch.sort_by_cached_key(|entry| entry.number);
+        batch
     }
 
-    /// Puts a request back that was not answered. It is sent again after `pause`.
-    pub(crate) fn put_back(&mut self, mut entry: Entry<K>, pause: Duration) {
-        entry.next = Instant::now() + pause;
-        // The request has just been sent, which refreshed it.
-        entry.refresh = entry.refresh.map(|refresh| refresh.max(entry.next));
-        self.insert(entry);
+    /// Takes up to `limit` due entries from the head of a lane.
+    pub(super) fn take_due(&mut self, lane: Lane, limit: usize, now: Instant) -> Vec<Entry<K>> {
+        (0..limit).map_while(|_| self.pop_if(lane, |entry| entry.due <= now)).collect()
     }
 
-    /// Puts a request back that waits for a resource. It is sent again after `pause` if it is the first one, and after
-    /// `refresh` if it is not.
-    pub(crate) fn wait(&mut self, mut entry: Entry<K>, pause: Duration, refresh: Duration) {
-        entry.refresh = Some(Instant::now() + refresh);
-        self.put_back(entry, pause);
+    /// Takes all requests for leases.
+    pub(super) fn take_asks(&mut self) -> Vec<Entry<K>> {
+        let ids: Vec<_> = self.entries.values().filter(|it| it.is_ask()).map(Entry::id).collect();
+        ids.into_iter().filter_map(|id| self.remove(id)).collect()
     }
 
-    /// Returns when each entry is due, in their order.
-    fn due(&self) -> impl Iterator<Item = (Instant, &Entry<K>)> {
-        let mut former: Option<&str> = None;
-        self.entries.values().map(move |entry| {
-            let Some(refresh) = entry.refresh else { return (entry.next, entry) };
-            let is_first = former != Some(&entry.key);
-            former = Some(&entry.key);
-            (if is_first { entry.next.min(refresh) } else { refresh }, entry)
-        })
+    /// Records that an id needs no further release at the server.
+    pub(super) fn forget(&mut self, id: u128) {
+        self.sent.remove(&id);
     }
 
-    /// Returns when the next entry is due.
-    pub(crate) fn next(&self) -> Option<Instant> {
-        self.due().map(|(due, _)| due).min()
-    }
-
-    /// Takes out the entries that are due, up to a number. The rest comes next: an entry that is due later is not
-    /// preferred for its key.
-    pub(crate) fn take(&mut self, limit: usize) -> Vec<Entry<K>> {
+    /// Makes `count` more waiters for a key due, as it may be free.
+    pub(super) fn hurry(&mut self, key: &Arc<str>, count: usize) {
         let now = Instant::now();
-        let due = self.due().filter(|(due, _)| *due <= now);
-        let mut due: Vec<_> =
-            due.map(|(due, entry)| (due, entry.number, entry.request.id().get())).collect();
-        if due.len() > limit {
-            due.sort_unstable();
-            due.truncate(limit);
-        }
-        // The database orders them by key, and those for one resource as they stand here.
-        due.sort_unstable_by_key(|(_, number, _)| *number);
-        due.iter().filter_map(|(_, _, id)| self.entries.remove(&self.places.remove(id)?)).collect()
-    }
-
-    /// Takes out the requests for resources.
-    pub(crate) fn take_asks(&mut self) -> Vec<Entry<K>> {
-        let is_ask = |entry: &Entry<K>| matches!(entry.request, Request::Ask(_));
-        let (asks, others): (Vec<_>, Vec<_>) =
-            take(&mut self.entries).into_values().partition(is_ask);
-        self.places.clear();
-        others.into_iter().for_each(|entry| drop(self.insert(entry)));
-        asks
-    }
-
-    /// Has the first `count` requests that wait for a resource, and are not due yet, sent now: it may be free.
-    pub(crate) fn hurry(&mut self, key: &Arc<str>, count: usize) {
-        let (places, now) = ((key.clone(), 0)..=(key.clone(), u64::MAX), Instant::now());
-        let entries = self.entries.range_mut(places).map(|(_, entry)| entry);
-        for entry in entries.filter(|it| it.refresh.is_some_and(|at| at > now)).take(count) {
-            (entry.next, entry.refresh) = (now, Some(now));
+        // A waiter further back cannot be granted yet.
+        let eligible = if Pool::is_gate(key) { Pool::MAX_SLOTS.into() } else { 1 };
+        let sleeping = self.waiters_for(key).take(eligible).filter(|entry| entry.due > now);
+        let ids: Vec<_> = sleeping.take(count).map(Entry::id).collect();
+        for id in ids {
+            self.advance(id, now);
         }
     }
 
-    /// Has the request with an id sent now, as it is the next one for its resource.
-    pub(crate) fn hurry_request(&mut self, id: u128) {
-        if let Some(entry) = self.places.get(&id).and_then(|place| self.entries.get_mut(place)) {
-            entry.next = Instant::now();
-            entry.refresh = entry.refresh.map(|_| entry.next);
+    /// Makes the request with an id due at the latest at `due`.
+    pub(super) fn advance(&mut self, id: u128, due: Instant) {
+        if self.entries.get(&id).is_some_and(|entry| entry.due > due) {
+            let mut entry = self.remove(id).expect("it was just found");
+            entry.due = due;
+            self.insert(entry);
         }
     }
 
-    /// Returns whether there are releases.
-    pub(crate) fn has_releases(&self) -> bool {
-        self.entries.values().any(|entry| matches!(entry.request, Request::Release(_)))
+    pub(super) fn has_releases(&self) -> bool {
+        !self.releasing.is_empty()
+    }
+
+    fn is_due(&self, lane: Lane, now: Instant) -> bool {
+        self.head(lane).is_some_and(|entry| entry.due <= now)
+    }
+
+    /// Returns whether the release lane has an earlier entry for the same resource.
+    fn is_behind_release(&self, entry: &Entry<K>) -> bool {
+        let resource = resource(&entry.key);
+        self.releasing.range((resource.clone(), 0)..(resource, entry.number)).next().is_some()
+    }
+
+    fn waiters_for(&self, key: &Arc<str>) -> impl Iterator<Item = &Entry<K>> {
+        let places = (key.clone(), 0)..=(key.clone(), u64::MAX);
+        self.waiters.range(places).map(|(_, id)| self.visit(*id))
+    }
+
+    fn head(&self, lane: Lane) -> Option<&Entry<K>> {
+        self.lanes[lane as usize].values().next().map(|id| self.visit(*id))
+    }
+
+    /// Returns an entry that an index names.
+    fn visit(&self, id: u128) -> &Entry<K> {
+        #[cfg(test)]
+        tests::count_visit();
+        &self.entries[&id]
+    }
+
+    fn pop_if(&mut self, lane: Lane, is_wanted: impl Fn(&Entry<K>) -> bool) -> Option<Entry<K>> {
+        let id = self.head(lane).filter(|entry| is_wanted(entry))?.id();
+        self.remove(id)
+    }
+
+    fn pop_expired(&mut self, lane: Lane) -> Option<Entry<K>> {
+        let ttl = matches!(lane, Lane::Lookup | Lane::Listing).then_some(self.query_ttl)?;
+        self.pop_if(lane, |query| query.age() >= ttl)
+    }
+
+    /// Adds an entry whose id is not in the queue.
+    fn insert(&mut self, entry: Entry<K>) {
+        let id = entry.id();
+        self.lanes[entry.lane as usize].insert((entry.due, entry.number), id);
+        if entry.poll_at.is_some() {
+            self.waiters.insert((entry.key.clone(), entry.number), id);
+        }
+        if entry.lane == Lane::Release {
+            self.releasing.insert((resource(&entry.key), entry.number));
+        }
+        self.entries.insert(id, entry);
+    }
+
+    fn remove(&mut self, id: u128) -> Option<Entry<K>> {
+        let entry = self.entries.remove(&id)?;
+        self.lanes[entry.lane as usize].remove(&(entry.due, entry.number));
+        if entry.poll_at.is_some() {
+            self.waiters.remove(&(entry.key.clone(), entry.number));
+        }
+        if entry.lane == Lane::Release {
+            self.releasing.remove(&(resource(&entry.key), entry.number));
+        }
+        Some(entry)
     }
 }
+
+/// Returns the key that requests ask for: the gate for a slot of a pool, and otherwise the key itself.
+fn resource(key: &Arc<str>) -> Arc<str> {
+    Pool::gate_of(key).map_or_else(|| key.clone(), Arc::from)
+}
+
+#[cfg(test)]
+mod tests;

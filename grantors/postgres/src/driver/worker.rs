@@ -4,8 +4,9 @@
 //! it keeps the requests, and sends them again by a new connection: each has an id, by which the database finds what it
 //! did for it before.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
@@ -15,11 +16,13 @@ use log::Level;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::batch::{self, Limits};
+use super::entry::{Entry, Lane};
 use super::event::Event;
 use super::exchange::{Answer, Failure, Setting, Verdict, shielded};
 use super::leases::exchange;
-use super::listings::Listings;
-use super::queue::{Entry, Queue};
+use super::listings::{Listings, ROUND};
+use super::queue::SharedQueue;
 use super::session::Session;
 use super::sweep::Sweeper;
 use crate::error::ConnectError;
@@ -27,8 +30,6 @@ use crate::link::{Address, News};
 use crate::logging::log_at;
 use crate::migration::{Installed, POOLS};
 
-/// How many requests one statement has at most. It then takes some tens of milliseconds.
-const BATCH: usize = 1_000;
 /// The time until a request is sent again whose row another statement has locked.
 const BUSY: Duration = Duration::from_millis(3);
 /// The same, if the row stays locked.
@@ -43,13 +44,12 @@ pub(crate) struct Worker<K> {
     timing: Timing,
     /// Different from that of all other workers.
     number: i64,
-    events: UnboundedReceiver<Event<K>>,
-    queue: Queue<K>,
+    events: UnboundedReceiver<Event>,
+    queue: Arc<SharedQueue<K>>,
     /// By which holders learn at once that their grants were revoked or taken over. By ids.
-    notices: HashMap<u128, Waker>,
-    listings: Listings<K>,
-    /// How many requests the next statement has at most.
-    batch: usize,
+    notices: BTreeMap<u128, Waker>,
+    listings: Listings,
+    limits: Limits,
     sweeper: Sweeper,
     /// A statement has succeeded, so the role had the privileges that it needs.
     has_succeeded: bool,
@@ -62,7 +62,7 @@ impl<K: Key> Worker<K> {
     pub(crate) async fn start(
         address: Address,
         (space, timing): (String, Timing),
-        (sender, events): (UnboundedSender<Event<K>>, UnboundedReceiver<Event<K>>),
+        (sender, events): (UnboundedSender<Event>, UnboundedReceiver<Event>),
     ) -> Result<Self, ConnectError> {
         let schema = address.schema.clone();
         let listener = move |news| drop(sender.send(Event::News(news)));
@@ -75,30 +75,39 @@ impl<K: Key> Worker<K> {
             timing,
             number: RandomState::new().hash_one(std::process::id()) as i64,
             events,
-            queue: Queue::new(),
-            notices: HashMap::new(),
+            queue: SharedQueue::new(timing),
+            notices: BTreeMap::new(),
             listings: Listings::new(),
-            batch: BATCH,
+            limits: Limits::WIDEST,
             sweeper,
             has_succeeded: false,
             closing: None,
         })
     }
 
+    pub(crate) fn queue(&self) -> Arc<SharedQueue<K>> {
+        self.queue.clone()
+    }
+
     /// Answers requests until the leases are gone, and their releases have left.
     pub(crate) async fn run(mut self) {
-        while self.closing.is_none_or(|until| self.queue.has_releases() && Instant::now() < until) {
+        while self
+            .closing
+            .is_none_or(|until| self.queue.lock().has_releases() && Instant::now() < until)
+        {
             self.wait().await;
+            self.queue.expire(batch::MAX);
             if self.session.current().is_none() && !self.reconnect().await {
                 continue;
             }
-            let mut batches = vec![self.queue.take(self.batch)];
+            let now = Instant::now();
+            let mut batches = vec![self.queue.lock().take(self.limits, now)];
             while let Some(batch) = batches.pop().filter(|batch| !batch.is_empty()) {
                 if let Some((one, other)) = self.send(batch).await {
                     batches.extend([other, one]);
                 }
             }
-            self.list().await;
+            self.list(now).await;
             self.sweep().await;
         }
     }
@@ -107,26 +116,25 @@ impl<K: Key> Worker<K> {
     async fn wait(&mut self) {
         let next = match self.session.current() {
             Some(link) => {
-                let next = self.queue.next().into_iter();
-                next.chain(self.listings.next(link)).fold(self.sweeper.due(), Instant::min)
+                let next = self.queue.lock().park().into_iter();
+                next.chain(self.listings.poll_at(link)).fold(self.sweeper.due(), Instant::min)
             }
             None => self.session.retry_at(),
         };
-        if let Ok(Some(event)) = timeout_at(next, self.events.recv()).await {
-            self.note(event);
+        // A timer would round up to the next millisecond.
+        if next > Instant::now() {
+            if let Ok(Some(event)) = timeout_at(next, self.events.recv()).await {
+                self.note(event);
+            }
         }
         while let Ok(event) = self.events.try_recv() {
             self.note(event);
         }
     }
 
-    fn note(&mut self, event: Event<K>) {
+    fn note(&mut self, event: Event) {
         match event {
-            Event::Request(entry) => {
-                let older = self.queue.add(entry);
-                shielded(|| drop(older));
-            }
-            Event::List(prefix, list) => self.listings.add(prefix, list, self.timing),
+            Event::Submitted => {}
             // `*name space*key`: a value has changed.
             Event::News(News::Notification(text)) if text.starts_with('*') => {
                 let rest = text[1..].strip_prefix(&self.space);
@@ -138,7 +146,7 @@ impl<K: Key> Worker<K> {
                 let Ok(id) = u128::from_str_radix(&id.replace('-', ""), 16) else { return };
                 match self.notices.get(&id) {
                     Some(notice) => notice.wake_by_ref(),
-                    None => self.queue.hurry_request(id),
+                    None => self.queue.lock().advance(id, Instant::now()),
                 }
             }
             Event::News(News::Lost(number)) => {
@@ -160,7 +168,8 @@ impl<K: Key> Worker<K> {
         }
         let Err(error) = self.session.link().await else { return true };
         if error.is_final() {
-            refuse(self.queue.take_asks(), &error.to_string());
+            let asks = self.queue.lock().take_asks();
+            self.refuse(asks, &error.to_string());
         }
         false
     }
@@ -177,18 +186,22 @@ impl<K: Key> Worker<K> {
     /// Sends requests, and answers them. Returns them in two parts if they are to be sent one after the other, as one
     /// of them has a value that the database does not accept.
     async fn send(&mut self, mut batch: Vec<Entry<K>>) -> Option<(Vec<Entry<K>>, Vec<Entry<K>>)> {
-        let Some(link) = self.session.current() else {
-            self.put_back(batch, Duration::ZERO);
-            return None;
-        };
-        if !link.installed.has(POOLS) {
+        if self.session.current().is_some_and(|link| !link.installed.has(POOLS)) {
             // The schema was replaced by an older one while this client ran.
             let is_pooled =
                 |it: &Entry<K>| matches!(&it.request, Request::Ask(ask) if ask.pool().is_some());
             let pooled;
             (pooled, batch) = batch.into_iter().partition(is_pooled);
-            refuse(pooled, "the schema was downgraded: call `migrate` once, and connect again");
+            self.refuse(
+                pooled,
+                "the schema was downgraded: call `migrate` once, and connect again",
+            );
         }
+        let Some(link) = self.session.current() else {
+            self.retry(batch, Duration::ZERO);
+            return None;
+        };
+        let began = Instant::now();
         let Self { space, timing, number: process, .. } = &*self;
         let setting =
             Setting { schema: self.session.schema(), space, timing: *timing, process: *process };
@@ -196,7 +209,8 @@ impl<K: Key> Worker<K> {
         let answers = timeout(self.timing.attempt(), answers);
         let failure = match answers.await {
             Ok(Ok(answers)) => {
-                (self.batch, self.has_succeeded) = ((self.batch * 2).min(BATCH), true);
+                self.limits.grow(&batch);
+                self.has_succeeded = true;
                 batch
                     .into_iter()
                     .zip(answers)
@@ -205,21 +219,21 @@ impl<K: Key> Worker<K> {
             }
             Ok(Err(error)) => Failure::of_client(&error, self.has_succeeded),
             Err(_) => {
-                // The network may be too slow for so many keys and values.
-                self.batch = (batch.len() / 2).max(1);
+                self.limits.shrink(&batch);
                 Failure::Lost("a statement has no answer".into())
             }
         };
         match failure {
             Failure::Lost(reason) => {
                 self.session.lose(&reason);
-                self.put_back(batch, Duration::ZERO);
+                self.retry(batch, Duration::ZERO);
             }
             Failure::Temporary(reason) => {
                 log_at!(Level::Warn, "requests for leases are sent again: {reason}");
-                // The server may be too slow for so many.
-                self.batch = (batch.len() / 2).max(1);
-                self.put_back(batch, self.timing.attempt() / 8);
+                self.limits.shrink(&batch);
+                // A batch that has timed out needs no further pause. A request that fails alone lets the others pass.
+                let waited = if batch.len() > 1 { began.elapsed() } else { Duration::ZERO };
+                self.retry(batch, (self.timing.attempt() / 8).saturating_sub(waited));
             }
             Failure::Value(_) if batch.len() > 1 => {
                 let other = batch.split_off(batch.len() / 2);
@@ -227,7 +241,7 @@ impl<K: Key> Worker<K> {
             }
             Failure::Value(reason) | Failure::Refused(reason) => {
                 log_at!(Level::Warn, "requests for leases are refused: {reason}");
-                refuse(batch, &format!("PostgreSQL refuses: {reason}"));
+                self.refuse(batch, &format!("PostgreSQL refuses: {reason}"));
             }
         }
         None
@@ -238,11 +252,13 @@ impl<K: Key> Worker<K> {
         self.session.current().map(|link| link.installed).unwrap_or_default()
     }
 
-    async fn list(&mut self) {
+    /// Answers a round of the listings from before `cutoff`. A later one could miss a release that precedes it.
+    async fn list(&mut self, cutoff: Instant) {
         let Some(link) = self.session.current() else { return };
         let (schema, timing) = (self.session.schema(), self.timing);
         let setting = Setting { schema, space: &self.space, timing, process: self.number };
-        match timeout(timing.attempt(), self.listings.run(link, setting)).await {
+        let round = self.queue.lock().take_due(Lane::Listing, ROUND, cutoff);
+        match timeout(timing.attempt(), self.listings.run(link, setting, round)).await {
             Ok(Ok(())) => {}
             Ok(Err(Failure::Lost(reason))) => self.session.lose(&reason),
             Ok(Err(
@@ -254,12 +270,40 @@ impl<K: Key> Worker<K> {
         }
     }
 
-    fn put_back(&mut self, batch: Vec<Entry<K>>, pause: Duration) {
-        batch.into_iter().for_each(|entry| self.queue.put_back(entry, pause));
+    /// Puts back the requests of a failed statement. Without a pause, they keep their places.
+    fn retry(&self, batch: Vec<Entry<K>>, pause: Duration) {
+        for mut entry in batch {
+            entry.has_failed = true;
+            if !pause.is_zero() {
+                entry.postpone(pause);
+            }
+            self.queue.put_back(entry);
+        }
+    }
+
+    /// Fails the requests for leases. Any other request is dropped, so its sender repeats it or gives up.
+    fn refuse(&mut self, batch: Vec<Entry<K>>, reason: &str) {
+        for entry in batch {
+            if entry.is_ask() || entry.is_release() {
+                self.forget(entry.id());
+            }
+            shielded(|| {
+                if let Request::Ask(ask) = entry.request {
+                    ask.failed(reason);
+                }
+            });
+        }
+    }
+
+    /// Drops what is known about an id, as no further message about it may come.
+    fn forget(&mut self, id: u128) {
+        self.queue.lock().forget(id);
+        self.notices.remove(&id);
     }
 
     fn answer(&mut self, mut entry: Entry<K>, answer: Answer) {
-        let id = entry.request.id().get();
+        entry.has_failed = false;
+        let id = entry.id();
         let promise = self.timing.promise();
         let busy = entry.note_busy(answer.what == Verdict::Busy);
         match answer.what {
@@ -267,7 +311,8 @@ impl<K: Key> Worker<K> {
                 // Several processes that ask for one resource do not ask in step.
                 let pause =
                     (busy / 8).clamp(BUSY, LONG_BUSY) + Duration::from_micros((id % 4_096) as u64);
-                return self.queue.put_back(entry, pause);
+                entry.postpone(pause);
+                return self.queue.put_back(entry);
             }
             Verdict::Waits => {
                 let is_notified = self.session.current().is_some_and(|link| link.is_notified);
@@ -277,30 +322,33 @@ impl<K: Key> Worker<K> {
                 // When the promise is over, the resource is free without a notification.
                 let pause =
                     answer.rest.map_or(pause, |rest| pause.min(rest + Duration::from_millis(1)));
-                return match &entry.request {
-                    Request::Ask(ask) => {
-                        ask.queued();
-                        self.queue.wait(entry, pause, promise / 3);
-                    }
-                    _ => self.queue.put_back(entry, pause),
-                };
+                if let Request::Ask(ask) = &entry.request {
+                    ask.queued();
+                    entry.wait(pause, promise / 3);
+                } else {
+                    entry.postpone(pause);
+                }
+                return self.queue.put_back(entry);
             }
             Verdict::Granted => {
                 if let Request::Ask(ask) = &entry.request {
                     // Before the answer: the holder may run, and release the lease, while it is given.
                     self.notices.insert(id, ask.notice());
-                    if ask.pool().is_some() && entry.has_waited() {
+                    if ask.pool().is_some() && entry.poll_at.is_some() {
                         // More slots may be free. Without notifications, a burst finds them in a few doubling rounds.
-                        self.queue.hurry(&entry.key, 2);
+                        self.queue.lock().hurry(&entry.key, 2);
                     }
                 }
             }
-            Verdict::Released | Verdict::Taken | Verdict::Over => drop(self.notices.remove(&id)),
+            Verdict::Released | Verdict::Taken | Verdict::Over | Verdict::Held => self.forget(id),
             _ => {}
         }
         if answer.what == Verdict::Released {
-            self.queue.hurry(&entry.key, 1);
-            Pool::gate_of(&entry.key).inspect(|gate| self.queue.hurry(&gate[..].into(), 1));
+            let mut queue = self.queue.lock();
+            queue.hurry(&entry.key, 1);
+            if let Some(gate) = Pool::gate_of(&entry.key) {
+                queue.hurry(&gate.into(), 1);
+            }
         }
         let timing = self.timing;
         shielded(|| reply(entry.request, answer, timing));
@@ -337,16 +385,5 @@ fn reply<K>(request: Request<K>, answer: Answer, timing: Timing) {
         },
         // The request is dropped: that means "unknown".
         _ => {}
-    }
-}
-
-/// Answers requests that cannot succeed. Others than those for resources are dropped, and so sent again later.
-fn refuse<K>(batch: Vec<Entry<K>>, reason: &str) {
-    for entry in batch {
-        shielded(|| {
-            if let Request::Ask(ask) = entry.request {
-                ask.failed(reason);
-            }
-        });
     }
 }

@@ -18,6 +18,7 @@ mod logged;
 mod login;
 mod operators;
 mod outages;
+mod overload;
 mod parity;
 mod patterns;
 mod permits;
