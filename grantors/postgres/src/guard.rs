@@ -29,6 +29,10 @@ use crate::schema::{DEFAULT, Schema};
 ///
 /// [`GuardError`]. Roll the transaction back then.
 ///
+/// # Cancel safety
+///
+/// See [`Guard`](Guard#cancel-safety).
+///
 /// # Example
 ///
 /// ```no_run
@@ -59,6 +63,10 @@ pub fn guard<'a, K: Key + fmt::Display>(
 ///
 /// [`GuardError`]. Roll the transaction back then.
 ///
+/// # Cancel safety
+///
+/// See [`Guard`](Guard#cancel-safety).
+///
 /// # Example
 ///
 /// ```no_run
@@ -84,6 +92,10 @@ pub async fn guard_sqlx<K: Key + fmt::Display>(
 ///
 /// [`GuardError`]. Roll the transaction back then.
 ///
+/// # Cancel safety
+///
+/// See [`Guard`](Guard#cancel-safety).
+///
 /// # Example
 ///
 /// See [leader election](crate#leader-election-shards-and-service-discovery).
@@ -100,6 +112,10 @@ pub fn guard_leader<'a, V: Send + Sync + 'static>(
 ///
 /// [`GuardError`]. Roll the transaction back then.
 ///
+/// # Cancel safety
+///
+/// See [`Guard`](Guard#cancel-safety).
+///
 /// # Example
 ///
 /// See [`guard_sqlx`].
@@ -112,6 +128,11 @@ pub async fn guard_leader_sqlx<V: Send + Sync + 'static>(
 }
 
 /// The check of a lease, which is made when it is awaited. [`guard`] returns it.
+///
+/// # Cancel safety
+///
+/// If the future is dropped after its first poll, its statement may still run, and its result is lost. Roll the
+/// transaction back.
 #[must_use = "the lease is checked when this is awaited"]
 pub struct Guard<'a, K: Key> {
     pub(crate) transaction: &'a Transaction<'a>,

@@ -138,6 +138,11 @@ impl<T: Send + Sync + 'static> BackendClaim for Running<T> {
 /// Every method returns a [`GuardError`] if the claim has ended. Return it from the handler, which rolls the transaction
 /// back. A job of an in-process queue is unknown to the database, so it always gets [`GuardError::Over`].
 ///
+/// # Cancel safety
+///
+/// If the future of any method is dropped after its first poll, its statement may still run. Roll the transaction
+/// back.
+///
 /// # Example
 ///
 /// See [`claims`](crate::claims#transactions).

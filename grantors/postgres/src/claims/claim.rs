@@ -109,6 +109,10 @@ impl<T: ?Sized> Claim<T> {
     /// # Errors
     ///
     /// [`EndError`]: drop the result, as another worker does the same work.
+    ///
+    /// # Cancel safety
+    ///
+    /// The call ends the claim. Dropping the reply loses only the confirmation.
     pub fn finish(self) -> Reply<Result<(), EndError>> {
         self.end(Outcome::Finished)
     }
@@ -125,6 +129,10 @@ impl<T: ?Sized> Claim<T> {
     ///
     /// [`GuardError`](crate::GuardError): roll the transaction back. Another worker does the same work.
     ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped after its first poll, the transaction may have finished the item. Roll it back.
+    ///
     /// # Example
     ///
     /// See [`claims`](crate::claims#transactions).
@@ -137,6 +145,10 @@ impl<T: ?Sized> Claim<T> {
     /// # Errors
     ///
     /// [`GuardError`](crate::GuardError): roll the transaction back.
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`finish_in`](Self::finish_in#cancel-safety).
     #[cfg(feature = "sqlx")]
     pub async fn finish_in_sqlx(
         &self,
@@ -155,6 +167,10 @@ impl<T: ?Sized> Claim<T> {
     /// # Errors
     ///
     /// [`EndError`]. The item is with another worker, or goes to one.
+    ///
+    /// # Cancel safety
+    ///
+    /// The call ends the claim. Dropping the reply loses only the confirmation.
     pub fn retry_in(
         self,
         delay: Duration,
@@ -169,6 +185,10 @@ impl<T: ?Sized> Claim<T> {
     /// # Errors
     ///
     /// [`EndError`]. The item is with another worker, or goes to one.
+    ///
+    /// # Cancel safety
+    ///
+    /// The call ends the claim. Dropping the reply loses only the confirmation.
     pub fn bury(self, reason: impl fmt::Display) -> Reply<Result<(), EndError>> {
         self.end(Outcome::Buried(storable(ERROR_FORMAT.describe(&reason))))
     }

@@ -135,6 +135,12 @@ impl<T: ?Sized + 'static> Claims<T> {
     ///
     /// [`PushError::Exists`] if an unfinished item has this key (see [`PushOptions::rerun`]), [`PushError::Invalid`] beyond
     /// the [limits](crate::claims#limits), and the other variants if the database fails.
+    ///
+    /// # Cancel safety
+    ///
+    /// Not cancel safe: the call sends the push, and dropping the reply does not withdraw it, whereas a dropped
+    /// `push_waiting` of the in-process queue adds nothing. A `select!` loop that calls this again gets `Exists` for its own
+    /// item, or adds it again if it has finished meanwhile. Call it once, and await `&mut reply` in the loop.
     #[must_use = "the item may be rejected: await the reply, or call `wait`"]
     pub fn push(
         &self,
@@ -149,6 +155,10 @@ impl<T: ?Sized + 'static> Claims<T> {
     /// # Errors
     ///
     /// As [`push`](Self::push).
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`push`](Self::push#cancel-safety).
     #[must_use = "the item may be rejected: await the reply, or call `wait`"]
     pub fn push_with(
         &self,
@@ -171,6 +181,10 @@ impl<T: ?Sized + 'static> Claims<T> {
     ///
     /// [`PushError`]. If the item [exists](PushError::Exists) or is [invalid](PushError::Invalid), the transaction can continue.
     ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped after its first poll, the transaction may contain the push. Roll it back.
+    ///
     /// # Example
     ///
     /// See [`claims`](crate::claims#transactions).
@@ -183,6 +197,7 @@ impl<T: ?Sized + 'static> Claims<T> {
     ) -> Result<(), PushError> {
         let Statement { sql, values, .. } =
             self.pushing(Push::new(key.into(), item.into_checked_item(self.decode)?, options)?);
+        self.driver.note_write();
         let rows = transaction.query_typed(&sql, &borrowed(&values)).await;
         pushed(&rows.map_err(PushError::Database)?)
     }
@@ -192,6 +207,10 @@ impl<T: ?Sized + 'static> Claims<T> {
     /// # Errors
     ///
     /// As `push_in`, with database errors as [`PushError::Sqlx`].
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`push_in`](Self::push_in#cancel-safety).
     #[cfg(feature = "sqlx")]
     pub async fn push_in_sqlx(
         &self,
@@ -207,6 +226,7 @@ impl<T: ?Sized + 'static> Claims<T> {
         let query = sql.build_query_scalar().persistent(false);
         let query = query.bind(&self.driver.space).bind(key).bind(item);
         let query = query.bind(delay_us).bind(priority).bind(max_attempts);
+        self.driver.note_write();
         let is_new: bool = query.fetch_one(&mut **transaction).await.map_err(PushError::Sqlx)?;
         is_new.then_some(()).ok_or(PushError::Exists)
     }
@@ -230,6 +250,10 @@ impl<T: ?Sized + 'static> Claims<T> {
     ///
     /// [`QueueError`].
     ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe. Dropping the reply withdraws the query, unless it has been sent.
+    ///
     /// # Example
     ///
     /// ```no_run
@@ -251,6 +275,10 @@ impl<T: ?Sized + 'static> Claims<T> {
     /// # Errors
     ///
     /// [`QueueError`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe. Dropping the reply withdraws the query, unless it has been sent.
     ///
     /// # Example
     ///
@@ -288,6 +316,10 @@ impl<T: ?Sized + 'static> Claims<T> {
     /// # Errors
     ///
     /// [`QueueError`].
+    ///
+    /// # Cancel safety
+    ///
+    /// The item is made ready even if the reply is dropped. A second call then returns `false`.
     #[must_use = "await the reply, or call `wait`"]
     pub fn unbury(&self, key: impl Into<String>) -> Reply<Result<bool, QueueError>> {
         self.change("SELECT {schema}.unbury($1, $2)", key.into(), 0, |rows| rows[0].try_get(0))
@@ -299,6 +331,10 @@ impl<T: ?Sized + 'static> Claims<T> {
     /// # Errors
     ///
     /// [`QueueError`].
+    ///
+    /// # Cancel safety
+    ///
+    /// The item is removed even if the reply is dropped, and its text is lost then.
     #[must_use = "await the reply, or call `wait`"]
     pub fn remove(&self, key: impl Into<String>) -> Reply<Result<Option<String>, QueueError>> {
         let key = key.into();
@@ -311,6 +347,10 @@ impl<T: ?Sized + 'static> Claims<T> {
     /// # Errors
     ///
     /// [`QueueError`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe. Dropping the reply withdraws the query, unless it has been sent.
     #[must_use = "await the reply, or call `wait`"]
     pub fn stats(&self) -> Reply<Result<Stats, QueueError>> {
         self.query(self.statement("SELECT * FROM {schema}.figures($1)", [], PAGE.1), |rows| {
@@ -328,6 +368,10 @@ impl<T: ?Sized + 'static> Claims<T> {
     /// # Errors
     ///
     /// [`QueueError`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe. Dropping the reply withdraws the query, unless it has been sent.
     ///
     /// # Example
     ///
@@ -353,6 +397,10 @@ impl<T: ?Sized + 'static> Claims<T> {
     ///
     /// The reply is [`Unreachable`] if the database does not answer. Items that were not finished go to other workers when
     /// the last promise is over.
+    ///
+    /// # Cancel safety
+    ///
+    /// The call closes the queue. Dropping the reply only stops the wait.
     pub fn close(&self) -> Reply<Result<(), Unreachable>> {
         let (closed, driver) = (self.leases.close(), self.driver.clone());
         driver.close();

@@ -15,7 +15,7 @@ use tokio::time::Sleep;
 
 use super::claim::Claim;
 use super::deferral::Deferral;
-use super::driver::{Handle, Reporter, Step, Wish};
+use super::driver::{Handle, Reporter, Step, Wish, Withdrawal};
 use super::item::{Item, Outcome, storable};
 use super::options::MAX_BATCH;
 use super::payload::{Decode, decode_safely};
@@ -53,6 +53,10 @@ impl<T: ?Sized> Worker<T> {
 
     /// Returns a request for the next item: await it, or [wait](Next::wait) for it. Items with the highest priority come
     /// first, and among them those that were ready first. If no item is ready, the request waits.
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`Next`](Next#cancel-safety).
     pub fn next(&self) -> Next<T> {
         Next(self.next_batch(1))
     }
@@ -64,6 +68,10 @@ impl<T: ?Sized> Worker<T> {
     /// that it cannot take others down with it again.
     ///
     /// Each item has a lease of its own, which the worker must renew, also while it works on another one.
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`Next`](Next#cancel-safety).
     ///
     /// # Example
     ///
@@ -78,16 +86,15 @@ impl<T: ?Sized> Worker<T> {
     /// ```
     pub fn next_batch(&self, max: usize) -> NextBatch<T> {
         let (worker, max) = (self.name.clone(), max.clamp(1, MAX_BATCH));
-        let wish =
-            Wish { worker, reporter: self.reporter.clone(), max, waits: true, until_empty: false };
-        NextBatch {
-            worker: self.clone(),
-            wish,
-            ticket: None,
-            validated: None,
-            limit: None,
-            timer: None,
-        }
+        let wish = Wish {
+            worker,
+            reporter: self.reporter.clone(),
+            max,
+            waits: true,
+            timeout: None,
+            until_empty: false,
+        };
+        NextBatch { worker: self.clone(), wish, ticket: None, validated: None, timer: None }
     }
 
     /// Ends the worker: its requests that wait fail, so do all later ones, and all its claims end. Their items go to other
@@ -182,8 +189,14 @@ impl<T: ?Sized> fmt::Debug for Worker<T> {
 /// # Cancel safety
 ///
 /// Dropping a request loses no item and counts no attempt. If it has already been sent, the next request of this process
-/// picks up its response, so a `select!` loop makes progress however often it cancels. If none comes soon, the item gets
-/// its place in the queue back.
+/// picks up its response. If none comes soon, the item gets its place in the queue back.
+///
+/// A claimed item waits for at most a fifth of the promise (2 s by default), even for a pinned request. So a `select!`
+/// loop gets no item if another branch runs for longer than that at every turn. Spawn such work, or await the request alone.
+///
+/// A request that follows a dropped one within a second continues its wait, so the loop polls an idle queue as rarely as a
+/// pinned request does. Its [`Empty`](NextError::Empty) can therefore predate the latest request by a round trip and 50 ms.
+/// A [timeout](Self::timeout) starts again with each request.
 #[must_use = "a request is sent when it is awaited or waited for"]
 pub struct Next<T: ?Sized = str>(NextBatch<T>);
 
@@ -252,7 +265,6 @@ pub struct NextBatch<T: ?Sized = str> {
     ticket: Option<u64>,
     /// The driver's count of interrupts when the worker was last validated.
     validated: Option<u64>,
-    limit: Option<Duration>,
     timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -260,7 +272,7 @@ impl<T: ?Sized> NextBatch<T> {
     /// Sets the longest time to wait for the first item, as [`Next::timeout`] does.
     pub fn timeout(mut self, limit: Duration) -> Self {
         self.wish.waits = !limit.is_zero();
-        self.limit = self.wish.waits.then_some(limit);
+        self.wish.timeout = self.wish.waits.then_some(limit);
         self
     }
 
@@ -280,7 +292,7 @@ impl<T: ?Sized> NextBatch<T> {
     }
 
     fn poll_claims(&mut self, cx: &mut Context<'_>) -> Poll<Result<Vec<Claim<T>>, NextError>> {
-        let Self { worker, wish, ticket, validated, limit, timer } = self;
+        let Self { worker, wish, ticket, validated, timer } = self;
         while let Poll::Ready(step) = worker.driver.poll(wish, (ticket, validated), cx.waker())? {
             let Step::Lease(items) = step else {
                 worker.validate()?;
@@ -292,14 +304,14 @@ impl<T: ?Sized> NextBatch<T> {
             }
             *validated = None;
         }
-        let Some(limit) = *limit else { return Poll::Pending };
+        let Some(limit) = wish.timeout else { return Poll::Pending };
         let timer = timer.get_or_insert_with(|| Box::pin(worker.driver.sleep(limit)));
         pin!(unconstrained(timer)).poll(cx).map(|()| Err(NextError::TimedOut))
     }
 
-    fn cancel(&mut self) {
+    fn cancel(&mut self, why: Withdrawal) {
         if let Some(ticket) = self.ticket.take() {
-            self.worker.driver.cancel(ticket);
+            self.worker.driver.cancel(ticket, why);
         }
     }
 }
@@ -310,7 +322,7 @@ impl<T: ?Sized> Future for NextBatch<T> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let claims = self.poll_claims(cx);
         if claims.is_ready() {
-            self.cancel();
+            self.cancel(Withdrawal::Failed);
         }
         claims
     }
@@ -318,7 +330,7 @@ impl<T: ?Sized> Future for NextBatch<T> {
 
 impl<T: ?Sized> Drop for NextBatch<T> {
     fn drop(&mut self) {
-        self.cancel();
+        self.cancel(Withdrawal::Dropped);
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A request that is cancelled after it was sent becomes an *orphan*, and the next request of this process adopts it. So a
 //! `select!` loop makes progress even if it cancels every request before the response arrives. Items that nobody collects
-//! get their place in the queue back.
+//! get their place in the queue back. On an idle queue, [`Loops`] keeps such a loop from polling at each turn.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -15,6 +15,7 @@ use leasehold::claims::NextError;
 use leasehold::runner::backend::Report;
 use log::Level;
 
+use super::loops::{Kind, Loops};
 use crate::claims::item::Item;
 use crate::driver::exit::Unconfirmed;
 use crate::logging::log_at;
@@ -30,7 +31,25 @@ pub(crate) struct Wish {
     pub(crate) max: usize,
     /// Wait if no item is ready.
     pub(crate) waits: bool,
+    pub(crate) timeout: Option<Duration>,
     pub(crate) until_empty: bool,
+}
+
+impl Wish {
+    /// Returns its kind, unless it does not wait. Such a request always needs a response of its own.
+    fn kind(&self) -> Option<Kind> {
+        self.waits
+            .then_some(Kind { has_timeout: self.timeout.is_some(), until_empty: self.until_empty })
+    }
+}
+
+/// Why a request leaves without a result from the driver.
+#[derive(Clone, Copy)]
+pub(crate) enum Withdrawal {
+    /// Its future was dropped.
+    Dropped,
+    /// It has timed out, or its worker may no longer claim.
+    Failed,
 }
 
 /// Reports the items that are buried instead of delivered to a worker: in the log, and to its runner if it has one.
@@ -55,6 +74,8 @@ struct Ask {
     waker: Option<Waker>,
     /// The statement in flight was sent after the caller asked. Only then does "nothing is ready" hold for this caller.
     is_covered: bool,
+    /// It continues a dropped request.
+    continues: bool,
     stage: Stage,
 }
 
@@ -88,6 +109,11 @@ pub(super) struct Asks {
     pub(super) last_ticket: u64,
     /// How many orphans in a row were not adopted in time. Each doubles the grace, until it suits the caller's loop.
     misses: u32,
+    /// No uncollected items have been ready for longer than this. It spares `expire` most scans.
+    oldest_ready: Option<Instant>,
+    /// The same for the items of orphans.
+    oldest_orphaned: Option<Instant>,
+    pub(super) loops: Loops,
     /// To be woken when the lock is released.
     pub(super) woken: Vec<Waker>,
 }
@@ -97,13 +123,21 @@ impl Asks {
         self.asks.contains_key(&ticket)
     }
 
-    /// Adopts an orphan or adds a request. Returns its ticket.
-    pub(super) fn add(&mut self, wish: Wish) -> u64 {
+    /// Adopts an orphan or adds a request. Returns its ticket, and whether it needs a poll at once.
+    pub(super) fn add(&mut self, wish: Wish) -> (u64, bool) {
         let ticket = self.orphans.pop_first().map_or(self.last_ticket + 1, |(ticket, _)| ticket);
         self.last_ticket = self.last_ticket.max(ticket);
-        let stage = self.asks.remove(&ticket).map_or(Stage::Queued, |orphan| orphan.stage);
-        self.asks.insert(ticket, Ask { wish, waker: None, is_covered: false, stage });
-        ticket
+        let mut stage = self.asks.remove(&ticket).map_or(Stage::Queued, |orphan| orphan.stage);
+        let continues = wish.kind().is_some_and(|kind| self.loops.begin(kind));
+        if continues
+            && wish.until_empty
+            && matches!(stage, Stage::Queued)
+            && self.loops.is_queue_empty()
+        {
+            stage = Stage::Failed(NextError::Empty);
+        }
+        self.asks.insert(ticket, Ask { wish, waker: None, is_covered: false, continues, stage });
+        (ticket, !continues)
     }
 
     /// Takes the result of a request, or swaps its waker with `waker`. Items that the caller cannot take stay as an orphan.
@@ -114,6 +148,9 @@ impl Asks {
         goes_alone: impl Fn(&Item) -> bool,
     ) -> Poll<Result<Vec<Item>, NextError>> {
         let ask = self.asks.get_mut(&ticket).expect("the caller has checked the ticket");
+        if let (Stage::Ready(..) | Stage::Failed(_), Some(kind)) = (&ask.stage, ask.wish.kind()) {
+            self.loops.end(kind);
+        }
         let result = match &mut ask.stage {
             Stage::Ready(items, since) => {
                 if since.elapsed() < GRACE {
@@ -122,6 +159,7 @@ impl Asks {
                 let count =
                     items.iter().position(goes_alone).unwrap_or(usize::MAX).clamp(1, ask.wish.max);
                 if count < items.len() {
+                    lower(&mut self.oldest_orphaned, *since);
                     self.orphans.insert(ticket, Unconfirmed::new());
                     return Poll::Ready(Ok(items.drain(..count).collect()));
                 }
@@ -138,14 +176,33 @@ impl Asks {
     }
 
     /// Withdraws a request. Returns its waker, to be dropped when the lock is released.
-    pub(super) fn cancel(&mut self, ticket: u64) -> Option<Waker> {
+    pub(super) fn cancel(
+        &mut self,
+        ticket: u64,
+        why: Withdrawal,
+        is_poll_due: bool,
+    ) -> Option<Waker> {
         let ask = self.asks.get_mut(&ticket)?;
         let waker = ask.waker.take();
-        // A queued request is sent once even if it is cancelled first, or a caller that polls only once would starve.
-        if matches!((&ask.stage, ask.is_covered), (Stage::Queued, true) | (Stage::Failed(_), _)) {
-            self.asks.remove(&ticket);
-        } else {
+        match (ask.wish.kind(), why) {
+            (Some(kind), Withdrawal::Dropped) => self.loops.suspend(kind),
+            (Some(kind), Withdrawal::Failed) => self.loops.end(kind),
+            (None, _) => {}
+        }
+        let is_orphan = match ask.stage {
+            // A poll that is due still takes place, or a caller that polls each request only once would starve.
+            Stage::Queued => !ask.is_covered && is_poll_due,
+            Stage::Sent | Stage::Diverted | Stage::Loading => true,
+            Stage::Ready(_, since) => {
+                lower(&mut self.oldest_orphaned, since);
+                true
+            }
+            Stage::Failed(_) => false,
+        };
+        if is_orphan {
             self.orphans.insert(ticket, Unconfirmed::new());
+        } else {
+            self.asks.remove(&ticket);
         }
         waker
     }
@@ -234,13 +291,24 @@ impl Asks {
     /// Hands items to a request that is sent, diverted or loading. Such a request is never removed.
     pub(super) fn deliver(&mut self, ticket: u64, items: Vec<Item>) {
         self.asks.entry(ticket).and_modify(|ask| {
-            ask.stage = Stage::Ready(items, Instant::now());
+            let now = Instant::now();
+            ask.stage = Stage::Ready(items, now);
+            lower(&mut self.oldest_ready, now);
+            if self.orphans.contains_key(&ticket) {
+                lower(&mut self.oldest_orphaned, now);
+            }
             self.woken.extend(ask.waker.take());
         });
     }
 
     /// Fails or requeues the requests that a statement has left without items.
     pub(super) fn conclude(&mut self, backlog: Backlog) {
+        self.loops.report(backlog == Backlog::Empty);
+        if self.loops.is_queue_empty() {
+            for ask in self.asks.values_mut() {
+                ask.is_covered |= ask.continues;
+            }
+        }
         self.fail(|wish, is_covered| match backlog {
             _ if !is_covered => None,
             Backlog::Empty if wish.until_empty => Some(NextError::Empty),
@@ -264,15 +332,28 @@ impl Asks {
     }
 
     /// Removes the requests whose items were not collected within `patience`, or within the grace of an orphan. A caller
-    /// that polls later asks anew. Returns the items, and when the next request expires.
+    /// that polls later asks again. Returns the items, and when the next request expires.
     pub(super) fn expire(&mut self, patience: Duration) -> (Vec<Item>, Option<Instant>) {
         let grace = (GRACE * (1 << self.misses.min(6))).min(patience);
-        let (now, mut expired, mut next) = (Instant::now(), Vec::new(), None::<Instant>);
+        let next_expiry = |asks: &Self| {
+            let ready = asks.oldest_ready.map(|since| since + patience);
+            let orphaned = asks.oldest_orphaned.map(|since| since + grace);
+            ready.into_iter().chain(orphaned).min()
+        };
+        let now = Instant::now();
+        let mut expired = Vec::new();
+        if next_expiry(self).is_none_or(|expiry| expiry > now) {
+            return (expired, next_expiry(self));
+        }
+        (self.oldest_ready, self.oldest_orphaned) = (None, None);
         self.asks.retain(|ticket, ask| {
             let Stage::Ready(items, since) = &mut ask.stage else { return true };
-            let until = *since + if self.orphans.contains_key(ticket) { grace } else { patience };
-            if until > now {
-                next = Some(next.map_or(until, |next| next.min(until)));
+            let is_orphan = self.orphans.contains_key(ticket);
+            if *since + if is_orphan { grace } else { patience } > now {
+                lower(&mut self.oldest_ready, *since);
+                if is_orphan {
+                    lower(&mut self.oldest_orphaned, *since);
+                }
                 return true;
             }
             expired.append(items);
@@ -280,6 +361,11 @@ impl Asks {
             false
         });
         self.misses = self.misses.saturating_add(u32::from(!expired.is_empty()));
-        (expired, next)
+        (expired, next_expiry(self))
     }
+}
+
+/// Lowers a bound to `time`.
+fn lower(bound: &mut Option<Instant>, time: Instant) {
+    *bound = Some(bound.map_or(time, |bound| bound.min(time)));
 }

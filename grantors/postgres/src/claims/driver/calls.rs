@@ -3,6 +3,7 @@
 //! A call is executed at most once: if its response is lost, the caller decides what to do.
 
 use std::collections::VecDeque;
+use std::iter::from_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,6 +63,11 @@ impl Call {
         shielded(|| drop(self.caller.send(answer)));
     }
 
+    /// Returns whether it is a query whose reply was dropped. A write takes place even then.
+    fn is_abandoned(&self) -> bool {
+        !self.statement.is_write && self.caller.is_closed()
+    }
+
     fn has_waited(&mut self, patience: Duration) -> bool {
         self.since.get_or_insert_with(Instant::now).elapsed() >= patience
     }
@@ -116,9 +122,12 @@ impl Calls {
         let now = Instant::now();
         let due = self.blocked.partition_point(|(retry, _)| *retry <= now);
         self.waiting.extend(self.blocked.drain(..due).map(|(_, call)| call));
-        self.waiting.extend(std::iter::from_fn(|| self.incoming.try_recv().ok()));
+        // Only those that have arrived by now: this thread also sends the renewals, and callers could keep it here.
+        let arrived = self.incoming.len();
+        self.waiting.extend(from_fn(|| self.incoming.try_recv().ok()).take(arrived));
         let Ok(link) = session.link().await else { return self.give_up(now) };
-        let due: Vec<_> = self.waiting.drain(..self.most.min(self.waiting.len())).collect();
+        let wanted = from_fn(|| self.waiting.pop_front()).filter(|call| !call.is_abandoned());
+        let due: Vec<_> = wanted.take(self.most).collect();
         let Some(after) = due.iter().map(|call| call.after).max() else { return };
         // The other connection may be down, so this waits for a limited time.
         drop(timeout(self.timing.attempt(), self.flushed.wait_for(|sent| *sent >= after)).await);
@@ -133,7 +142,7 @@ impl Calls {
             call.since.get_or_insert(began);
             if call.has_waited(self.timing.promise()) {
                 call.answer(Err(CallError::Unsent));
-            } else {
+            } else if !call.is_abandoned() {
                 self.waiting.push_back(call);
             }
         }

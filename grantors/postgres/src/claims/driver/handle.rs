@@ -15,7 +15,7 @@ use tokio::task::unconstrained;
 use tokio::time::{Sleep, sleep, timeout};
 use tokio_postgres::Row;
 
-use super::asks::{Asks, Wish};
+use super::asks::{Asks, Wish, Withdrawal};
 use super::calls::{Call, SLOWEST_LINK, Statement};
 use super::exchange::Identity;
 use super::isolation::Isolation;
@@ -54,6 +54,8 @@ pub(super) struct State {
     pub(super) isolation: Isolation,
     /// A request or a notification has arrived since the driver last asked for items.
     pub(super) must_poll: bool,
+    /// When the driver asks again after it has found nothing. `None`: there may be items now.
+    pub(super) poll_at: Option<Instant>,
     /// The driver has sent a statement and does not know its effect yet.
     pub(super) is_in_flight: bool,
     /// That statement works on a backlog, so the call connection may claim beside it.
@@ -176,9 +178,12 @@ impl Handle {
             }
             let known = ticket.filter(|ticket| state.asks.contains(*ticket));
             has_news = known.is_none();
-            state.must_poll |= has_news;
             overflows = has_news && state.may_overflow();
-            let own = known.unwrap_or_else(|| state.asks.add(wish.clone()));
+            let own = known.unwrap_or_else(|| {
+                let (ticket, must_poll) = state.asks.add(wish.clone());
+                state.must_poll |= must_poll;
+                ticket
+            });
             let items =
                 state.asks.poll(own, &mut waker, |item| state.updates.is_backing_off(item.key()));
             // Items that were left behind expire sooner now.
@@ -195,8 +200,17 @@ impl Handle {
         step
     }
 
-    pub(crate) fn cancel(&self, ticket: u64) {
-        self.submit(|state| state.asks.cancel(ticket));
+    pub(crate) fn cancel(&self, ticket: u64, why: Withdrawal) {
+        self.submit(|state| {
+            let is_poll_due =
+                state.must_poll || state.poll_at.is_none_or(|at| at <= Instant::now());
+            state.asks.cancel(ticket, why, is_poll_due)
+        });
+    }
+
+    /// Records that this process changes the queue, so that its next request relies on no earlier response.
+    pub(crate) fn note_write(&self) {
+        self.lock(|state| state.asks.loops.reset());
     }
 
     pub(crate) fn give_back(&self, item: Item) {
@@ -268,6 +282,9 @@ impl Handle {
         let after = self.lock(|state| state.updates.last_end);
         let count = if statement.is_write { &self.writes } else { &self.reads };
         let pending = (count.clone(), Unconfirmed::new());
+        if statement.is_write {
+            self.note_write();
+        }
         // If the driver is gone, the call is dropped with its sender.
         let _ = self.calls.send(Call { statement, caller, after, since: None, pending });
         // A thread that blocks on this inside a tokio task would never get a new budget.

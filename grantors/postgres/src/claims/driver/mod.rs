@@ -16,11 +16,12 @@ mod executor;
 mod handle;
 mod isolation;
 mod load;
+mod loops;
 mod overflow;
 mod run;
 mod updates;
 
-pub(super) use asks::{Reporter, Wish};
+pub(super) use asks::{Reporter, Wish, Withdrawal};
 pub(super) use calls::{Statement, Value, borrowed};
 pub(super) use handle::{Handle, ItemGrantor, Step};
 pub(crate) use run::Driver;

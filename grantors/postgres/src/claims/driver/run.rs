@@ -54,7 +54,6 @@ pub(crate) struct Driver {
     /// How many claims and how many updates the next statement has at most.
     limit: usize,
     poll_interval: Duration,
-    poll_at: Instant,
     sweeper: Sweeper,
     /// Since when no statement has succeeded.
     failing_since: Option<Instant>,
@@ -104,7 +103,6 @@ impl Driver {
             is_waiting: false,
             limit: MAX_BATCH,
             poll_interval: FIRST_POLL,
-            poll_at: Instant::now(),
             sweeper,
             failing_since: None,
             flushed,
@@ -160,14 +158,18 @@ impl Driver {
         let (now, has_asks) =
             (Instant::now(), pause.is_none() && state.asks.queued().next().is_some());
         if take(&mut state.must_poll) {
-            (self.poll_at, self.poll_interval) = (now, FIRST_POLL);
+            state.poll_at = None;
+            self.poll_interval = FIRST_POLL;
         }
-        // A driver that is listed without a waiting worker would swallow notifications.
-        let must_clean_up = self.unanswered.is_some() || self.is_waiting && !has_asks;
+        // A driver that is listed without a waiting worker would swallow notifications. It stays listed between two
+        // requests of a loop, but only until it is notified.
+        let may_stay = state.poll_at.is_some() && pause.is_none() && !state.is_closed;
+        let unlist_at = state.asks.loops.open_until().filter(|_| may_stay).unwrap_or(now);
         let times = [
             state.updates.next(),
-            has_asks.then_some(self.poll_at),
-            must_clean_up.then_some(now),
+            has_asks.then_some(state.poll_at.unwrap_or(now)),
+            (self.is_waiting && !has_asks).then_some(unlist_at),
+            self.unanswered.map(|_| now),
             state.overflow.restore_at(),
         ];
         (times.into_iter().flatten().min(), expiry.into_iter().chain(pause).min(), state.is_dropped)
@@ -284,12 +286,16 @@ impl Driver {
         let Response {
             effects, batches, backlog, next_due, burials, has_suspect, valid_until, ..
         } = response;
-        (self.unanswered, self.failing_since, self.poll_at) = (None, None, Instant::now());
+        (self.unanswered, self.failing_since) = (None, None);
         self.is_waiting = exchange.waits && backlog != Backlog::Unknown;
-        if backlog != Backlog::Unknown {
-            self.poll_at += next_due.map_or(self.poll_interval, |due| due.min(self.poll_interval));
+        let poll_at = if backlog == Backlog::Unknown {
+            self.poll_interval = FIRST_POLL;
+            None
+        } else {
+            let pause = next_due.map_or(self.poll_interval, |due| due.min(self.poll_interval));
             self.poll_interval *= 2;
-        }
+            Some(Instant::now() + pause)
+        };
         if !batches.is_empty() {
             let claimed: usize = batches.iter().map(|batch| batch.items.len()).sum();
             self.has_backlog = backlog == Backlog::Unknown && claimed >= overflow::MIN_ITEMS;
@@ -298,6 +304,7 @@ impl Driver {
             shielded(|| self.confirm(update, effect, valid_until));
         }
         self.handle.lock(|state| {
+            state.poll_at = poll_at;
             deliver(&self.handle, state, &exchange.asks, batches, burials);
             // Items that the call connection has locked may stay ready. The next poll decides.
             let mut is_uncertain = state.has_overlapped && backlog == Backlog::NoneReady;
@@ -384,8 +391,9 @@ impl Driver {
         let patience = self.handle.timing.attempt() * self.handle.timing.attempts();
         let persists = self.failing_since.is_some_and(|since| since.elapsed() >= patience);
         let error = NextError::Failed(reason.into());
-        (self.poll_at, self.has_backlog) = (Instant::now(), false);
+        self.has_backlog = false;
         self.handle.lock(|state| {
+            state.poll_at = None;
             state
                 .asks
                 .fail(|wish, _| (!is_temporary || persists && !wish.waits).then(|| error.clone()));
@@ -428,7 +436,10 @@ async fn listen(handle: Arc<Handle>, mut news: UnboundedReceiver<News>, process:
     let own = format!("{process:032x}");
     while let Some(news) = news.recv().await {
         if !matches!(news, News::Notification(id) if id.replace('-', "") != own) {
-            handle.submit(|state| state.must_poll = true);
+            handle.submit(|state| {
+                state.must_poll = true;
+                state.asks.loops.reset();
+            });
         }
     }
 }

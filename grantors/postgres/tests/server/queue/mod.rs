@@ -4,6 +4,7 @@ mod backlog;
 mod crashes;
 mod delivery;
 mod in_process;
+mod loops;
 mod outages;
 mod payloads;
 mod postgres;
