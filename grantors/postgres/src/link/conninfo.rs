@@ -261,25 +261,34 @@ fn field(mut line: &[u8]) -> (Vec<u8>, Option<&[u8]>) {
 }
 
 /// Returns the first section `[name]` of a service file, if it has one. Of repeated parameters, the first wins.
-pub(super) fn service(file: &[u8], name: &[u8]) -> Option<Result<Values, ParseError>> {
+///
+/// An error comes with the number of its line.
+pub(super) fn service(file: &[u8], name: &[u8]) -> Option<Result<Values, (usize, ParseError)>> {
     let header = [b"[", name, b"]"].concat();
-    let lines = file.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
-    let mut lines = lines.filter(|line| !line.is_empty() && !line.starts_with(b"#"));
-    lines.find(|line| line.starts_with(&header))?;
+    let lines = (1..).zip(file.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii));
+    let mut lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with(b"#"));
+    lines.find(|(_, line)| line.starts_with(&header))?;
     let mut pairs = Vec::new();
-    for line in lines.take_while(|line| !line.starts_with(b"[")) {
+    let mut values = Values::new();
+    for (number, line) in lines.take_while(|(_, line)| !line.starts_with(b"[")) {
         let mut parts = line.splitn(2, |byte| *byte == b'=');
         match (parts.next().map(String::from_utf8_lossy), parts.next()) {
             // Ignoring a nested service could drop its `sslmode`.
             (Some(name), Some(value)) if name != "service" => {
-                if pairs.iter().all(|(earlier, _)| *earlier != name) {
-                    pairs.push((name, value.to_vec()));
+                if pairs.iter().any(|(earlier, _)| *earlier == name) {
+                    continue;
                 }
+                pairs.push((name, value.to_vec()));
             }
-            _ => return Some(Err(ParseError::Malformed)),
+            _ => return Some(Err((number, ParseError::Malformed))),
+        }
+        // After each line, so that an error is this line's. There are only a few dozen parameters.
+        match collect(pairs.clone()) {
+            Ok(collected) => values = collected,
+            Err(error) => return Some(Err((number, error))),
         }
     }
-    Some(collect(pairs))
+    Some(Ok(values))
 }
 
 #[cfg(any(test, fuzzing))]

@@ -123,7 +123,7 @@ impl Login {
         let is_by_hba = first.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION);
         // If the user's own connector rejects a certificate, plaintext is not what the user wants.
         let is_built_in = HAS_TLS && self.connector.is_none();
-        let failed = ConnectError::of_login(&first, host.server());
+        let failed = self.classify(&first, host, &config);
         let wire = match mode {
             SslMode::Allow if matches!(failed, ConnectError::Refused { .. }) => Wire::Prefer,
             SslMode::Prefer if is_built_in && (is_by_hba || is_handshake(&first)) => Wire::Disable,
@@ -133,14 +133,26 @@ impl Login {
         if second.is_ok() && wire == Wire::Disable {
             log_at!(Level::Warn, "connected to {} without TLS: {failed}", host.server());
         }
-        second.map_err(|second| match ConnectError::of_login(&second, host.server()) {
+        second.map_err(|second| match self.classify(&second, host, &config) {
             // The handshake was only interrupted, and the server accepts nothing but TLS.
             _ if failed.is_temporary() => failed,
-            ConnectError::Refused { server, reason: then } if then != reason(&first) => {
+            ConnectError::Refused { server, reason: then } if reason(&second) != reason(&first) => {
                 ConnectError::Refused { server, reason: format!("{}; then {then}", reason(&first)) }
             }
             second => second,
         })
+    }
+
+    /// Classifies the error of a login. Like libpq, it names the file that a rejected password came from.
+    fn classify(&self, error: &Error, host: &Host, config: &Config) -> ConnectError {
+        let is_password = error.code() == Some(&SqlState::INVALID_PASSWORD);
+        match (ConnectError::of_login(error, host.server()), self.settings.passfile_of(config)) {
+            (ConnectError::Refused { server, reason }, Some(path)) if is_password => {
+                let reason = format!("{reason}; the password is from the file {}", path.display());
+                ConnectError::Refused { server, reason }
+            }
+            (error, _) => error,
+        }
     }
 
     /// Starts a session with the first connector whose handshake succeeds. If none does, returns the first one's error.

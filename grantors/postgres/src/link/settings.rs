@@ -119,6 +119,12 @@ impl Settings {
         config
     }
 
+    /// Returns the password file, if that has supplied the password of `config`.
+    pub(super) fn passfile_of(&self, config: &Config) -> Option<&Path> {
+        let is_from_file = self.config.get_password().is_none() && config.get_password().is_some();
+        self.passfile.as_deref().filter(|_| is_from_file)
+    }
+
     fn password_for(&self, host: &Host) -> Option<Vec<u8>> {
         let path = self.passfile.as_ref().filter(|path| path.is_file())?;
         #[cfg(unix)]
@@ -218,18 +224,31 @@ impl<'a> Parameters<'a> {
             None => SYSTEM_DIRECTORIES.map(PathBuf::from).into(),
         };
         let system = system.into_iter().map(|directory| directory.join("pg_service.conf"));
+        let mut searched = Vec::new();
         for path in own.into_iter().chain(system.filter(|path| path.exists())) {
             // Skipping a file could select a later entry that lacks its `sslmode`.
             let file = fs::read(&path).map_err(|error| {
                 self.invalid("service", &format!("needs the file {}: {error}", path.display()))
             })?;
-            let Some(entry) = conninfo::service(&file, name) else { continue };
-            return entry.map_err(|error| match error {
-                ParseError::Unknown(_) => rejected(error),
-                _ => self.invalid("service", "has an invalid line in its service file"),
+            let Some(entry) = conninfo::service(&file, name) else {
+                searched.push(path.display().to_string());
+                continue;
+            };
+            return entry.map_err(|(line, error)| {
+                let place = format!("{}, line {line}", path.display());
+                match error {
+                    ParseError::Unknown(name) => {
+                        self.invalid(&name, &format!("is not supported ({place})"))
+                    }
+                    _ => self.invalid(
+                        "service",
+                        &format!("has an invalid line in its service file ({place})"),
+                    ),
+                }
             });
         }
-        Err(self.invalid("service", "is not defined in any service file"))
+        let searched = if searched.is_empty() { "none exists".into() } else { searched.join(", ") };
+        Err(self.invalid("service", &format!("is not defined in any service file ({searched})")))
     }
 
     fn invalid(&self, name: &str, reason: &str) -> ConnectError {

@@ -25,6 +25,12 @@ fn the_environment_and_the_users_files_are_used() {
         format!("[other]\nuser=other\n[app]\n# Ours.\npassword={PASSWORD}\n[last]\ndbname=other\n");
     for (name, text, mode) in [
         (".pgpass", &passwords, 0o600),
+        ("stale", &"*:*:*:*:wrong".into(), 0o600),
+        (
+            "broken",
+            &"# Ours.\r\n[a]\r\n\r\nport 1\r\n[b]\nuser=b\nprot=1\n[c]\nuser = c\nport=1".into(),
+            0o644,
+        ),
         ("public", &passwords, 0o644),
         (".pg_service.conf", &services, 0o644),
     ] {
@@ -32,7 +38,7 @@ fn the_environment_and_the_users_files_are_used() {
         fs::set_permissions(home.join(name), std::os::unix::fs::PermissionsExt::from_mode(mode))
             .unwrap();
     }
-    let cases: [(&[(&str, &str)], &str); 8] = [
+    let cases: [(&[(&str, &str)], &str); 14] = [
         (&[], "reason: \"password missing\""),
         (&[("PGPASSWORD", PASSWORD)], "Ok(())"),
         (&[("PGPASSWORD", PASSWORD), ("PGSSLMODE", "require")], "Err(NoTls"),
@@ -40,6 +46,12 @@ fn the_environment_and_the_users_files_are_used() {
         (&[("HOME", "."), ("PGPASSWORD", "wrong")], "password authentication failed"),
         (&[("HOME", "."), ("PGPASSWORD", "wrong"), ("PGSERVICE", "app")], "Ok(())"),
         (&[("PGPASSFILE", ".pgpass")], "Ok(())"),
+        (&[("PGPASSFILE", "stale")], "(28P01); the password is from the file stale"),
+        (&[("PGPASSFILE", "stale"), ("PGPASSWORD", "wrong")], "(28P01)\" }"),
+        (&[("PGSERVICEFILE", "broken"), ("PGSERVICE", "a")], "service file (broken, line 4)"),
+        (&[("PGSERVICEFILE", "broken"), ("PGSERVICE", "b")], "not supported (broken, line 7)"),
+        (&[("PGSERVICEFILE", "broken"), ("PGSERVICE", "c")], "service file (broken, line 9)"),
+        (&[("PGSERVICEFILE", "broken"), ("PGSERVICE", "d")], "in any service file (broken"),
         (&[("PGPASSFILE", "public")], "Err(Refused"),
     ];
     for (variables, expected) in cases {
