@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use crate::pooler::Pooler;
 use crate::proxy::Proxy;
-use crate::support::{DEADLINE, LONG, Server, eventually, server, to};
+use crate::support::{DEADLINE, LONG, Server, eventually, server, to, until};
 
 async fn open(port: u16, promise: Duration, space: &str) -> Leases {
     to(port, promise).name_space(space).await.unwrap()
@@ -64,6 +64,36 @@ async fn a_standby_leads_when_the_leaders_runtime_is_blocked_but_its_connection_
     println!("failover after {:.2} terms", blocked.elapsed().div_duration_f64(TERM));
     assert!(leading.await.is_err());
     assert!(here.holder("ann", LONG).acquire("another key").await.is_ok());
+}
+
+#[tokio::test]
+async fn a_standby_that_selects_over_the_changes_and_a_new_campaign_leads() {
+    let port = server().port();
+    let (here, there) = (open(port, LONG, "select").await, open(port, LONG, "select").await);
+    let election = Election::<String>::on(&here, "leader").await.unwrap();
+    let standby = Election::<String>::on(&there, "leader").await.unwrap();
+    let lead = election.candidate("ann", LONG).campaign("first".into()).await.unwrap();
+    let bob = standby.candidate("bob", LONG);
+    let mut changes = standby.observe();
+    let stand_by = async {
+        for _ in 0..20 {
+            tokio::select! {
+                biased;
+                _ = changes.recv_async() => {}
+                won = bob.campaign("second".into()) => return won.unwrap(),
+            }
+        }
+        panic!("each change of leader cancels the campaign that has caused it");
+    };
+    let resign = async {
+        until(&server().client().await, "SELECT FROM leasehold.waiter WHERE space = 'select'")
+            .await;
+        lead.resign().unwrap();
+    };
+    let (next, ()) = tokio::join!(timeout(DEADLINE, stand_by), resign);
+    let next = next.expect("no failover");
+    sees(&election, Some("second")).await;
+    assert_eq!(election.leader().unwrap().token(), next.check().unwrap());
 }
 
 #[tokio::test]
