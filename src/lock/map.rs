@@ -100,7 +100,9 @@ impl<K: Key, V: 'static> LockedMap<K, V> {
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
+}
 
+impl<K: Key, V> LockedMap<K, V> {
     #[inline(always)]
     fn values(&self) -> &Values<K, V> {
         self.1.get_or_init(Values::new)
@@ -195,7 +197,8 @@ impl<K: Key + fmt::Debug, V: fmt::Debug> fmt::Debug for ValueGuard<K, V> {
 /// Implements the request for `$guards` on that for `$keys`. `$lend` adds the values once all keys are locked.
 macro_rules! locked {
     ($guards:ty, $keys:ty, $hash:ty, $lend:ident) => {
-        impl<K: Key, V: 'static> Locked for $guards {
+        // With `V: 'static`, a task could not `join!` requests for boxed values: see `sync::proven`.
+        impl<K: Key, V> Locked for $guards {
             type Lock = LockedMap<K, V>;
             type Pending = (<$keys as Locked>::Pending, $hash);
 
