@@ -3,7 +3,7 @@
 use core::fmt;
 use core::future::{Future, poll_fn};
 use core::mem::ManuallyDrop;
-use core::pin::{Pin, pin};
+use core::pin::pin;
 use core::ptr;
 use core::time::Duration;
 
@@ -17,6 +17,7 @@ use crate::leases::fast_path::release;
 use crate::leases::state::Tenure;
 #[cfg(feature = "tracing")]
 use crate::leases::state::tenure::trace;
+use crate::sync::drop_when_done::DropWhenDone;
 use crate::sync::on_drop::OnDrop;
 use crate::sync::panics;
 use crate::sync::std_atomic::Ordering;
@@ -182,18 +183,12 @@ impl<K: Key> Lease<K> {
     /// # })?;
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    // An `async fn` would store the event twice.
     pub fn renew_until<F: Future>(
         &mut self,
         event: F,
     ) -> impl Future<Output = Result<F::Output, Lost>> {
-        let mut waiting = Waiting::new(self.tenure(), event);
-        async move {
-            // SAFETY: a captured variable that is only borrowed stays in the block's future, which is pinned, until its drop.
-            let mut waiting = unsafe { Pin::new_unchecked(&mut waiting) };
-            waiting.renew()?;
-            poll_fn(|cx| waiting.as_mut().poll(cx.waker())).await
-        }
+        // SAFETY: the result borrows the lease mutably.
+        DropWhenDone::new(unsafe { Waiting::new(self.tenure(), event) })
     }
 
     /// Returns the token if the lease is valid, without renewing it. A revoked lease is still valid during its grace

@@ -3,7 +3,6 @@
 use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 
-use crate::id::Token;
 use crate::idle::{Phase, Relay, Subject};
 use crate::key::Key;
 use crate::leases::common::error::Lost;
@@ -20,25 +19,30 @@ pub(super) struct Waiting<'a, K: Key, F> {
 }
 
 impl<'a, K: Key, F: Future> Waiting<'a, K, F> {
-    /// Returns a wait for an event. The caller has borrowed the lease mutably.
+    /// Returns a wait for an event.
+    ///
+    /// # Safety
+    ///
+    /// The lease has no other wait during `'a`.
     #[inline(always)]
-    pub(super) fn new(tenure: &'a Tenure<K>, event: F) -> Self {
+    pub(super) unsafe fn new(tenure: &'a Tenure<K>, event: F) -> Self {
         Self { event, wait: Wait { tenure, has_begun: false, timed: None } }
     }
+}
 
-    /// Renews the lease. The caller does this just before the first poll.
-    #[inline(always)]
-    pub(super) fn renew(&self) -> Result<Token, Lost> {
-        self.wait.tenure.renew()
-    }
+impl<K: Key, F: Future> Future for Waiting<'_, K, F> {
+    type Output = Result<F::Output, Lost>;
 
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(super) fn poll(self: Pin<&mut Self>, task: &Waker) -> Poll<Result<F::Output, Lost>> {
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         // SAFETY: nothing is moved out.
         let this = unsafe { self.get_unchecked_mut() };
         // SAFETY: the event is pinned with this struct, which has no destructor of its own.
         let event = unsafe { Pin::new_unchecked(&mut this.event) };
-        this.wait.poll(event, task)
+        if !this.wait.has_begun {
+            this.wait.tenure.renew()?;
+        }
+        this.wait.poll(event, cx.waker())
     }
 }
 
@@ -92,7 +96,7 @@ impl<K: Key> Wait<'_, K> {
             self.has_begun = true;
             self.keep(relay)?;
         }
-        // SAFETY: the lease is borrowed mutably, so this is its only wait.
+        // SAFETY: by the contract of `Waiting::new`, this is the only wait of the lease.
         unsafe { relay.park(task) };
         Poll::Pending
     }

@@ -2,13 +2,11 @@
 
 use core::any::Any;
 use core::fmt;
-use core::future::poll_fn;
-use core::pin::Pin;
-use core::task::{Context, Poll};
 use core::time::Duration;
 
 use super::backend::Delivery;
 use super::claim_cell::{AnyClaim, Publish};
+use super::renew_until::RenewUntil;
 use crate::id::Token;
 use crate::leases::{Lost, Reply};
 use crate::sync::std_arc::Arc;
@@ -104,7 +102,8 @@ impl<T, K> Job<T, K> {
         self.claim().renew(Some(limit))
     }
 
-    /// Waits for an event, such as a permit or a message, and keeps the lease valid while it is pending.
+    /// Waits for an event, such as a permit or a message, and keeps the lease valid while it is pending. The returned
+    /// future resolves to `Result<F::Output, Lost>`.
     ///
     /// The task is woken about once per term, and then has a term to poll this future again. So a blocked executor loses
     /// the job, unless another wait or an unexpired limit keeps it.
@@ -135,26 +134,9 @@ impl<T, K> Job<T, K> {
     ///     Ok(())
     /// }
     /// ```
-    // An `async fn` would store the event twice.
-    pub fn renew_until<F: IntoFuture>(
-        &self,
-        event: F,
-    ) -> impl Future<Output = Result<F::Output, Lost>> {
-        let mut event = event.into_future();
-        async move {
-            // SAFETY: a captured variable that is only borrowed stays in the block's future, which is pinned, until its drop.
-            let mut event = unsafe { Pin::new_unchecked(&mut event) };
-            let mut wait = self.claim().begin_wait();
-            poll_fn(|cx| {
-                let mut polled = Poll::Pending;
-                wait.poll(cx.waker(), &mut |waker| {
-                    polled = event.as_mut().poll(&mut Context::from_waker(waker));
-                    polled.is_ready()
-                })?;
-                polled.map(Ok)
-            })
-            .await
-        }
+    // Behind `impl Future`, rustc would resolve `F::IntoFuture` without lifetimes: see `sync::proven`.
+    pub fn renew_until<F: IntoFuture>(&self, event: F) -> RenewUntil<'_, Self, F::IntoFuture> {
+        RenewUntil::new(self.claim(), event.into_future())
     }
 
     /// Returns whether the handler should stop: the runner is [shutting down](super::Running::shutdown), or the lease

@@ -47,6 +47,7 @@ mod claim_cell;
 mod error_text;
 mod job;
 mod pool;
+mod renew_until;
 mod report;
 mod running;
 mod supervisor;
