@@ -15,7 +15,7 @@ use crate::leases::permits::{AcquireLock, SharedToken};
 use crate::leases::{Acquire, AcquireError, Holder, LockLease};
 
 /// The guard of one key. Other crates can neither name nor implement this.
-pub trait Single: Locked<Lock = Inner<<Self as Single>::Key>> {
+pub trait Single: Send + Locked<Lock = Inner<<Self as Single>::Key>> {
     /// The user's key.
     type Key: Key;
 
@@ -77,7 +77,8 @@ macro_rules! guard {
             }
         }
 
-        impl<K: Key> Locked for $name<K> {
+        // SAFETY: `Inner` is `Sync` for every key.
+        unsafe impl<K: Key> Locked for $name<K> {
             type Lock = Inner<K>;
             type Pending = $pending<Sited<K>>;
 

@@ -198,7 +198,8 @@ impl<K: Key + fmt::Debug, V: fmt::Debug> fmt::Debug for ValueGuard<K, V> {
 macro_rules! locked {
     ($guards:ty, $keys:ty, $hash:ty, $lend:ident) => {
         // With `V: 'static`, a task could not `join!` requests for boxed values: see `sync::proven`.
-        impl<K: Key, V> Locked for $guards {
+        // SAFETY: a guard is `Send` only if `V` is, and then the map is `Sync`.
+        unsafe impl<K: Key, V> Locked for $guards {
             type Lock = LockedMap<K, V>;
             type Pending = (<$keys as Locked>::Pending, $hash);
 
