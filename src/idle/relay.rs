@@ -272,7 +272,8 @@ impl Relay {
     /// Has the task probed once it is quiet, and then about once per term for as long as the subject says that it is wanted.
     pub(crate) fn want(self: &Arc<Self>) {
         if self.word.want() {
-            self.list();
+            // SAFETY: that transition has marked the word.
+            unsafe { self.list() };
         }
     }
 
@@ -281,9 +282,13 @@ impl Relay {
         self.word.want_always();
     }
 
-    /// Pushes a relay whose word the caller has marked as listed.
+    /// Pushes the relay onto its list.
+    ///
+    /// # Safety
+    ///
+    /// The caller has just marked the word as listed.
     #[inline(never)]
-    fn list(self: &Arc<Self>) {
+    unsafe fn list(self: &Arc<Self>) {
         // SAFETY: the flag was clear, and only `unlist` clears it.
         unsafe { self.list.push(self) };
     }
@@ -299,7 +304,8 @@ impl Wake for Relay {
     fn wake_by_ref(self: &Arc<Self>) {
         // 1. Start the time that the task has. Its wake-up may block if its executor hangs.
         match self.word.wake() {
-            Woke::List => self.list(),
+            // SAFETY: that transition has marked the word.
+            Woke::List => unsafe { self.list() },
             Woke::StopRenewals => _ = self.subject().inspect(|it| it.stop_renewals(self)),
             Woke::Nothing => {}
         }

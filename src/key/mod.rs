@@ -35,8 +35,8 @@ pub trait Key: Hash + Eq + Clone + Send + Sync + 'static {}
 
 impl<K: Hash + Eq + Clone + Send + Sync + 'static> Key for K {}
 
-/// The memory of a key, which may be uninitialised.
-#[repr(transparent)]
+/// The memory of a key, which may be uninitialised. It has the alignment of an `AtomicU64`, which a `u64` lacks on some targets.
+#[repr(C, align(8))]
 #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 pub(crate) struct KeyCell<K>(UnsafeCell<MaybeUninit<K>>);
 
@@ -62,7 +62,8 @@ impl<K> KeyCell<K> {
         if let Some(bits) = to_integer(&key) {
             // Release: a thread that peeks at the key, after a word of the page's last life, does not find that word
             // again at its second look (invariant P4).
-            self.with_integer(|integer| integer.store(bits, Ordering::Release));
+            // SAFETY: the key is an integer, and by the contract other threads only peek.
+            unsafe { self.with_integer(|integer| integer.store(bits, Ordering::Release)) };
             if !cfg!(any(leasehold_loom, leasehold_shuttle)) {
                 return;
             }
@@ -110,22 +111,27 @@ impl<K> KeyCell<K> {
     pub(crate) unsafe fn peek(&self) -> K {
         // Acquire: the second look at the word, by which the caller finds out whether the key counts, comes after this
         // load.
-        let bits = self.with_integer(|integer| integer.load(Ordering::Acquire));
+        // SAFETY: by the contract `K` is a 64-bit integer.
+        let bits = unsafe { self.with_integer(|integer| integer.load(Ordering::Acquire)) };
         // SAFETY: by the contract `K` is a 64-bit integer.
         unsafe { core::mem::transmute_copy::<u64, K>(&bits) }
     }
 
+    /// Lends the key as an atomic.
+    ///
+    /// # Safety
+    ///
+    /// `K` is a 64-bit integer. A store through the atomic is concurrent only with other atomic accesses.
     #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
     #[inline(always)]
-    fn with_integer<R>(&self, f: impl FnOnce(&AtomicU64) -> R) -> R {
-        // SAFETY: callers have checked that `K` is a 64-bit integer. An `AtomicU64` must be aligned to 8 bytes, which a
-        // `u64` is not on every target. The cell is, as it is the key of a `Slot`, behind three such atomics. All
-        // accesses that can overlap are atomic.
+    unsafe fn with_integer<R>(&self, f: impl FnOnce(&AtomicU64) -> R) -> R {
+        const { assert!(align_of::<Self>() >= align_of::<AtomicU64>()) };
+        // SAFETY: the cell is aligned, and by the contract has the size of the atomic. Only the atomic writes such a key.
         self.0.with_mut(|cell| f(unsafe { AtomicU64::from_ptr(cell.cast()) }))
     }
 
     #[cfg(any(leasehold_loom, leasehold_shuttle))]
-    fn with_integer<R>(&self, f: impl FnOnce(&AtomicU64) -> R) -> R {
+    unsafe fn with_integer<R>(&self, f: impl FnOnce(&AtomicU64) -> R) -> R {
         f(&self.1)
     }
 }

@@ -20,7 +20,7 @@ use crate::table::lease_table::LeaseTable;
 /// Any term will do, as the clock is stopped.
 const TERM: Duration = Duration::from_millis(1);
 
-type StartMonitor<K> = fn(&Inner<K>, &dyn AnyLive, Duration) -> Arc<dyn Send + Sync>;
+type StartMonitor<K> = fn(&Inner<K>, Duration) -> Arc<dyn Send + Sync>;
 
 /// The state of a lock. No field needs `K: Key`, so users' types that contain a lock do not either.
 #[allow(missing_debug_implementations, reason = "only a sealed trait names it")]
@@ -91,14 +91,18 @@ impl<K> Inner<K> {
 
 impl<K: Key> Inner<K> {
     pub(super) const fn warn_after(&mut self, limit: Duration) {
-        self.warn_after = Some((limit, |lock, live, limit| {
-            Monitor::start(&Self::typed(live).holder.leases(), &lock.time, &lock.callbacks, limit)
+        self.warn_after = Some((limit, |lock, limit| {
+            let holder = lock.used_holder().expect("a request starts the monitor");
+            Monitor::start(&holder.leases(), &lock.time, &lock.callbacks, limit)
         }));
     }
 
+    /// # Safety
+    ///
+    /// `live` is from [`start`](Self::start), with the same key type.
     #[inline(always)]
-    fn typed(live: &dyn AnyLive) -> &Live<K> {
-        // SAFETY: only `start` creates one, and each stays with a lock of its key type.
+    unsafe fn typed(live: &dyn AnyLive) -> &Live<K> {
+        // SAFETY: by the contract.
         unsafe { &*ptr::from_ref(live).cast() }
     }
 
@@ -112,15 +116,16 @@ impl<K: Key> Inner<K> {
 
     #[cold]
     fn apply_settings(&self) -> &Holder<Sited<K>> {
-        let live = &**self.live.get_or_init(Self::start);
+        // SAFETY: only this line sets the field, and the lock is invariant in `K`.
+        let live = unsafe { Self::typed(&**self.live.get_or_init(Self::start)) };
         let mut outdated = None;
         self.applied.get_or_init(|| {
-            let monitor = self.warn_after.map(|(limit, start)| start(self, live, limit));
-            outdated = mem::replace(&mut *Self::typed(live).monitor.lock(), monitor);
+            let monitor = self.warn_after.map(|(limit, start)| start(self, limit));
+            outdated = mem::replace(&mut *live.monitor.lock(), monitor);
         });
         // It may own a callback, whose destructor must not hold up other requests.
         drop(outdated);
-        &Self::typed(live).holder
+        &live.holder
     }
 
     fn start() -> Box<dyn AnyLive> {
@@ -130,7 +135,8 @@ impl<K: Key> Inner<K> {
 
     /// Returns the holder, unless the lock was never used.
     pub(super) fn used_holder(&self) -> Option<&Holder<Sited<K>>> {
-        Some(&Self::typed(&**self.live.get()?).holder)
+        // SAFETY: as in `apply_settings`.
+        Some(&unsafe { Self::typed(&**self.live.get()?) }.holder)
     }
 }
 

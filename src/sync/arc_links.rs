@@ -2,6 +2,7 @@
 
 use core::marker::PhantomData;
 use core::mem::ManuallyDrop;
+use core::ops::Deref;
 use core::ptr;
 
 use crate::sync::atomic::{AtomicPtr, CasLoop, Ordering};
@@ -12,7 +13,16 @@ use crate::sync::std_atomic::AtomicPtr as PlainPtr;
 pub(crate) struct OnceArc<T>(AtomicPtr<T>, PhantomData<Arc<T>>);
 
 /// An `Arc` whose reference is counted by its lender.
-pub(crate) type Lent<T> = ManuallyDrop<Arc<T>>;
+pub(crate) struct Lent<'a, T>(ManuallyDrop<Arc<T>>, PhantomData<&'a Arc<T>>);
+
+impl<T> Deref for Lent<'_, T> {
+    type Target = Arc<T>;
+
+    #[inline(always)]
+    fn deref(&self) -> &Arc<T> {
+        &self.0
+    }
+}
 
 impl<T> Default for OnceArc<T> {
     fn default() -> Self {
@@ -25,13 +35,14 @@ impl<T> OnceArc<T> {
     ///
     /// # Safety
     ///
-    /// The result is not unwrapped, and is not used after [`take`](Self::take).
+    /// The result is not used after [`take`](Self::take).
     #[inline]
-    pub(crate) unsafe fn get(&self) -> Option<Lent<T>> {
+    pub(crate) unsafe fn get(&self) -> Option<Lent<'_, T>> {
         // Acquire: pairs with the store in `set`.
         let value = self.0.load(Ordering::Acquire);
         // SAFETY: it is the reference of `set`, which the contract keeps counted.
-        (!value.is_null()).then(|| ManuallyDrop::new(unsafe { Arc::from_raw(value) }))
+        (!value.is_null())
+            .then(|| Lent(ManuallyDrop::new(unsafe { Arc::from_raw(value) }), PhantomData))
     }
 
     /// Stores a value. One that was there is leaked.
@@ -51,7 +62,7 @@ impl<T> OnceArc<T> {
         let value = unsafe { self.get() }?;
         // Relaxed: the caller has exclusive access.
         self.0.store(ptr::null_mut(), Ordering::Relaxed);
-        Some(ManuallyDrop::into_inner(value))
+        Some(ManuallyDrop::into_inner(value.0))
     }
 }
 

@@ -206,12 +206,17 @@ impl Untyped {
                 self.count.fetch_add(1, Ordering::Relaxed);
                 return;
             }
-            self.grow(newest, number);
+            // SAFETY: it was loaded above.
+            unsafe { self.grow(newest, number) };
         }
     }
 
     /// Replaces an index by a longer one that has an entry for `number`, unless another thread replaces it first.
-    fn grow(&self, previous: *mut Index, number: usize) {
+    ///
+    /// # Safety
+    ///
+    /// `previous` was loaded from `self.newest`.
+    unsafe fn grow(&self, previous: *mut Index, number: usize) {
         // SAFETY: it was the newest index, and indexes are freed with `self`.
         let old = unsafe { &*previous };
         let lines = (number / PER_LINE + 1).next_power_of_two().max(2 * old.lines.len());

@@ -52,7 +52,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Iter<K, S, C> {
         };
         let pinned = self.engine.pin();
         let page = shard.directory.page(prefix, &pinned);
-        match self.engine.page_leases(page, &pinned) {
+        // SAFETY: the directory has just protected the page with this pin.
+        match unsafe { self.engine.page_leases(page, &pinned) } {
             Some(found) => {
                 self.found = found.into_iter();
                 self.prefix = page.hash_range().after();

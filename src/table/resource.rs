@@ -98,7 +98,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Resource<K, S, C> {
         holder: HolderId,
         term: Duration,
     ) -> Result<LeaseGuard<'_, K, S, C>, TryAcquireError> {
-        let handle = self.engine.acquire_at(&self.key, &self.place, holder, term)?;
+        // SAFETY: a resource holds a share of the table that made it.
+        let handle = unsafe { self.engine.acquire_at(&self.key, &self.place, holder, term) }?;
         Ok(LeaseGuard::new(&self.engine, handle))
     }
 

@@ -61,31 +61,42 @@ pub(crate) fn start<K: Key, const IS_LOCK: bool>(
 ) -> Started<K> {
     let Some(index) = &holder.leases.index else { return start_without_index(holder, key) };
     match NonZeroUsize::new(index.active()) {
-        None => start_on::<K, IS_LOCK>(holder, key, 0),
-        Some(level) => start_grown::<K, IS_LOCK>(holder, key, level),
+        // SAFETY: every index has the first level.
+        None => unsafe { start_on::<K, IS_LOCK>(holder, key, 0) },
+        // SAFETY: the index has published this level.
+        Some(level) => unsafe { start_grown::<K, IS_LOCK>(holder, key, level) },
     }
 }
 
 /// A second copy of the steps, so that neither has the branches of the other.
+///
+/// # Safety
+///
+/// As for [`start_on`].
 #[inline(never)]
-fn start_grown<K: Key, const IS_LOCK: bool>(
+unsafe fn start_grown<K: Key, const IS_LOCK: bool>(
     holder: Arc<HolderState<K>>,
     key: K,
     level: NonZeroUsize,
 ) -> Started<K> {
-    start_on::<K, IS_LOCK>(holder, key, level.get())
+    // SAFETY: by the contract.
+    unsafe { start_on::<K, IS_LOCK>(holder, key, level.get()) }
 }
 
 /// Takes the steps of [`start`] on a level of the index.
+///
+/// # Safety
+///
+/// The holder's leases have an index, and that has the level.
 #[cfg_attr(not(debug_assertions), inline(always))]
-fn start_on<K: Key, const IS_LOCK: bool>(
+unsafe fn start_on<K: Key, const IS_LOCK: bool>(
     mut holder: Arc<HolderState<K>>,
     key: K,
     level: usize,
 ) -> Started<K> {
     // SAFETY: `holder` keeps its leases alive, and later the tenure does.
     let leases = unsafe { &*Arc::as_ptr(&holder.leases) };
-    // SAFETY: `start` has found it.
+    // SAFETY: by the contract.
     let index = unsafe { leases.index.as_ref().unwrap_unchecked() };
 
     // Hash the key. This is the only code of the user's, and nothing has to be undone if it panics.

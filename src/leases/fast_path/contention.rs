@@ -56,7 +56,8 @@ pub(crate) fn queue<K: Key>(
     //    stale, which step 3 detects.
     let leases = blocked.leases();
     let cell = leases.index().first_match(blocked.hash);
-    let occupant = cell.and_then(|cell| leases.read_cell(cell, IfClaimed::Ignore)?.1);
+    // SAFETY: the cell is of this index.
+    let occupant = cell.and_then(|cell| unsafe { leases.read_cell(cell, IfClaimed::Ignore) }?.1);
     let Some(occupant) = occupant.filter(|it| it.tenure.key == blocked.key) else {
         let why = why_not_found(&blocked);
         return Err((blocked, why));
@@ -112,7 +113,9 @@ fn why_not_found<K: Key>(blocked: &Blocked<K>) -> NotQueued {
 fn has_tag_collision<K: Key>(blocked: &Blocked<K>) -> bool {
     let leases = blocked.leases();
     for cell in leases.index().matching_cells(blocked.hash) {
-        if leases.occupant(cell, IfClaimed::Ignore).is_some_and(|it| it.tenure.key != blocked.key) {
+        // SAFETY: the cell is of this index.
+        let occupant = unsafe { leases.occupant(cell, IfClaimed::Ignore) };
+        if occupant.is_some_and(|it| it.tenure.key != blocked.key) {
             return true;
         }
     }

@@ -69,7 +69,9 @@ pub(crate) fn conflicting<K: Key>(
     // SAFETY: the cells are of this index.
     let cells =
         leases.index().matching_cells(hash).filter(move |it| !reads || unsafe { it.excludes() });
-    let occupants = cells.filter_map(|cell| Some(leases.occupant(cell, IfClaimed::Veto)?.tenure));
+    // SAFETY: as above.
+    let occupants =
+        cells.filter_map(|cell| Some(unsafe { leases.occupant(cell, IfClaimed::Veto) }?.tenure));
     occupants.filter(|it| it.key == request.key)
 }
 

@@ -70,13 +70,18 @@ impl<K: Key> LeasesState<K> {
     /// Returns the occupant of a cell of the index, unless it has left it.
     ///
     /// With [`IfClaimed::Veto`], `None` means that whichever lease the cell has next will have seen the caller's count.
-    pub(crate) fn occupant(&self, cell: Cell, if_claimed: IfClaimed) -> Option<Occupant<K>> {
+    ///
+    /// # Safety
+    ///
+    /// The cell is of the index of these leases.
+    pub(crate) unsafe fn occupant(&self, cell: Cell, if_claimed: IfClaimed) -> Option<Occupant<K>> {
         loop {
-            let (value, occupant) = self.read_cell(cell, if_claimed)?;
+            // SAFETY: by the contract.
+            let (value, occupant) = unsafe { self.read_cell(cell, if_claimed) }?;
             let has_left =
                 occupant.as_ref().and_then(Occupant::lease).is_some_and(IndexedLease::has_left);
             // A hand-over changes the cell before it ends the lease. So if the cell is unchanged now, no heir was missed.
-            // SAFETY: the cell is of this index.
+            // SAFETY: by the contract.
             let is_unchanged = unsafe { cell.load() } == Some(value);
             // An heir's slot is always published. If it was not, the address has left the cell and come back (ABA).
             let has_come_back = occupant.is_none() && value.is_inherited();
@@ -87,13 +92,17 @@ impl<K: Key> LeasesState<K> {
     }
 
     /// Takes steps 1 and 2. Returns the value of a cell, and what its slot has now, which may be another request.
+    ///
+    /// # Safety
+    ///
+    /// The cell is of the index of these leases.
     #[inline(always)]
-    pub(crate) fn read_cell(
+    pub(crate) unsafe fn read_cell(
         &self,
         cell: Cell,
         if_claimed: IfClaimed,
     ) -> Option<(CellValue, Option<Occupant<K>>)> {
-        // SAFETY: the cell is of this index.
+        // SAFETY: by the contract.
         let (value, _protection) = unsafe { cell.protect(&self.rosters.hazards) }?;
         // SAFETY: a cell has the address of a slot with this key type. The protection keeps its roster allocated.
         let tenure = unsafe { Tenure::<K>::look_up(value.address(), if_claimed) };
@@ -109,9 +118,9 @@ impl<K: Key> LeasesState<K> {
         if_claimed: IfClaimed,
     ) -> Option<Occupant<K>> {
         for cell in self.index().matching_cells(hash) {
-            if let Some(occupant) =
-                self.occupant(cell, if_claimed).filter(|it| it.tenure.key == *key)
-            {
+            // SAFETY: the cell is of this index.
+            let occupant = unsafe { self.occupant(cell, if_claimed) };
+            if let Some(occupant) = occupant.filter(|it| it.tenure.key == *key) {
                 return Some(occupant);
             }
         }
@@ -167,14 +176,20 @@ impl<K: Key> LeasesState<K> {
         let Some(queues) = self.queues.get() else { return };
         let now = panics::catch(|| self.time.now()).unwrap_or(0);
         for cell in queues.fire(stripe, now, now.saturating_add(self.rate.ticks_floor(RETRY))) {
-            panics::catch(|| self.check_cell(cell, now));
+            // SAFETY: the queues have only cells of this index.
+            panics::catch(|| unsafe { self.check_cell(cell, now) });
         }
     }
 
     /// Visits a cell for a scan. Returns when its occupant needs the next visit, if it needs one.
+    ///
+    /// # Safety
+    ///
+    /// The cell is of the index of these leases.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(crate) fn visit_cell(&self, cell: Cell, now: u64) -> Option<Revisit> {
-        let (_, found) = self.read_cell(cell, IfClaimed::Ignore)?;
+    pub(crate) unsafe fn visit_cell(&self, cell: Cell, now: u64) -> Option<Revisit> {
+        // SAFETY: by the contract.
+        let (_, found) = unsafe { self.read_cell(cell, IfClaimed::Ignore) }?;
 
         // A lease that is held in this cell and has no queue is its occupant, so it needs no step 3.
         if let Some(occupant) = &found {
@@ -185,29 +200,40 @@ impl<K: Key> LeasesState<K> {
                     return Some(revisit_at_expiry(tenure, lease, now));
                 }
                 // It has left. Unless a first waiter or a new request has raced with that, the cell is empty.
-                // SAFETY: the cell is of this index.
+                // SAFETY: by the contract.
                 unsafe { cell.load() }?;
             }
         }
         drop(found);
-        self.visit_contended_cell(cell)
+        // SAFETY: by the contract.
+        unsafe { self.visit_contended_cell(cell) }
     }
 
     /// Visits a cell that has a queue or an heir, or whose occupant is changing.
+    ///
+    /// # Safety
+    ///
+    /// The cell is of the index of these leases.
     #[cold]
     #[inline(never)]
-    fn visit_contended_cell(&self, cell: Cell) -> Option<Revisit> {
+    unsafe fn visit_contended_cell(&self, cell: Cell) -> Option<Revisit> {
         // The next heir's term may begin now, and an earlier visit of the batch may have run a slow waker.
         let now = self.time.now();
-        let tenure = self.check_cell(cell, now)?;
+        // SAFETY: by the contract.
+        let tenure = unsafe { self.check_cell(cell, now) }?;
         let lease = tenure.lease().indexed().filter(|lease| !lease.has_left())?;
         Some(revisit_at_expiry(&tenure, lease, now))
     }
 
     /// Reclaims a cell if its occupant has expired. Returns a lease that stays and has no queue, whose timer would check it.
-    fn check_cell(&self, cell: Cell, now: u64) -> Option<Tenure<K>> {
+    ///
+    /// # Safety
+    ///
+    /// The cell is of the index of these leases.
+    unsafe fn check_cell(&self, cell: Cell, now: u64) -> Option<Tenure<K>> {
         loop {
-            let occupant = self.occupant(cell, IfClaimed::Ignore)?;
+            // SAFETY: by the contract.
+            let occupant = unsafe { self.occupant(cell, IfClaimed::Ignore) }?;
             occupant.tenure.watch_in_scan(now);
             if occupant.reclaim_if_due(occupant.ahead(), now) == Standing::Holds {
                 let lease = occupant.lease()?;

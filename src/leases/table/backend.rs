@@ -102,7 +102,9 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
             // One reading serves the batch. After a pause it is too early, and leaves an expired lease to the next turn.
             let now = panics::catch(|| self.clock.now());
             batch.for_each(|cell| {
-                let visited = now.and_then(|now| panics::catch(|| leases.visit_cell(cell, now)));
+                // SAFETY: the cell is of this index.
+                let visited =
+                    now.and_then(|now| panics::catch(|| unsafe { leases.visit_cell(cell, now) }));
                 visited.unwrap_or(Some(Revisit::at(retry)))
             });
         });

@@ -65,7 +65,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let request = Request { holder, ticks, now: self.clock.now() };
         'peek: {
             let Some(peek) = self.stripes.begin_peek(page) else { break 'peek };
-            let Some((index, slot, word)) = page.peek(hash, key) else {
+            // SAFETY: `can_peek` was checked above.
+            let Some((index, slot, word)) = (unsafe { page.peek(hash, key) }) else {
                 cold_path();
                 return self
                     .acquire_new(page, hash, key, (holder, ticks), request.now, peek)
@@ -270,8 +271,12 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Grants a resource that was looked up before.
+    ///
+    /// # Safety
+    ///
+    /// `cached` is of this table.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(crate) fn acquire_at(
+    pub(crate) unsafe fn acquire_at(
         &self,
         key: &K,
         cached: &CachedSlot<K>,
@@ -280,7 +285,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     ) -> Result<Handle, TryAcquireError> {
         let ticks = self.term_ticks(term)?;
         let at = cached.at.load();
-        // SAFETY: a resource holds a share of the table that made it.
+        // SAFETY: by the contract.
         let (page, slot) = unsafe { at.get() };
         let request = Request { holder, ticks, now: self.clock.now() };
         let Some(peek) = self.stripes.begin_peek(page) else {

@@ -48,7 +48,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             let now = *read_at.insert(self.clock.now());
             'peek: {
                 let Some(peek) = self.stripes.begin_peek(page) else { break 'peek };
-                let Some((index, slot, word)) = page.peek(hash, key) else {
+                // SAFETY: `can_peek` was checked above.
+                let Some((index, slot, word)) = (unsafe { page.peek(hash, key) }) else {
                     return self.first_try_new(
                         page,
                         hash,

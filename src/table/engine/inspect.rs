@@ -253,7 +253,11 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Returns the valid leases of a page, or `None` if it is being replaced.
-    pub(crate) fn page_leases(
+    ///
+    /// # Safety
+    ///
+    /// The page is of this table, and the pin protects it.
+    pub(crate) unsafe fn page_leases(
         &self,
         page: &Page<K>,
         _pinned: &Pinned,

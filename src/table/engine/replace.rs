@@ -369,7 +369,8 @@ where
                 let hash = Hash::of(ctx.hasher, &key);
                 let upper = hash.below_shard(ctx.limits.shard_bits) & range.half_bit() != 0;
                 let half = draft.high.as_ref().filter(|_| upper).unwrap_or(&draft.low);
-                copy_slot(old, index, half.page(), hash, key, ctx);
+                // SAFETY: the draft's pages are of this table, and not published yet.
+                unsafe { copy_slot(old, index, half.page(), hash, key, ctx) };
             }
         });
         draft
@@ -395,7 +396,11 @@ where
 
 /// Puts a copy of a frozen slot into a private page: the same identity, stamp and state, and a tick of the new page for
 /// the same moment of the clock.
-fn copy_slot<K: 'static, S>(
+///
+/// # Safety
+///
+/// Both pages are of the table of `ctx`, and `new` is private to the caller.
+unsafe fn copy_slot<K: 'static, S>(
     old: &Page<K>,
     index: usize,
     new: &Page<K>,

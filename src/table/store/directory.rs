@@ -196,10 +196,12 @@ impl<K> Directory<K> {
             let first = array.index(range.prefix);
             let count = 1_usize << array.depth().saturating_sub(range.depth);
             let mut covered = first..first + count;
-            if covered.all(|index| self.advance_entry(array, index, due_pages, pinned)) {
+            // SAFETY: the array is this directory's.
+            if covered.all(|index| unsafe { self.advance_entry(array, index, due_pages, pinned) }) {
                 break;
             }
-            self.double(array);
+            // SAFETY: as above.
+            unsafe { self.double(array) };
         }
         // 3. Let the shortcut lead to the new page.
         self.shortcut.resume(range, |prefix| {
@@ -211,7 +213,11 @@ impl<K> Directory<K> {
 
     /// Moves an entry along the successors of its page, until it leads to a page without any. Returns `false` if the
     /// array was doubled, or must be.
-    fn advance_entry(
+    ///
+    /// # Safety
+    ///
+    /// The array is of this directory.
+    unsafe fn advance_entry(
         &self,
         array: Array<K>,
         index: usize,
@@ -265,7 +271,11 @@ impl<K> Directory<K> {
     }
 
     /// Replaces an array by one of twice the size. Any thread may do this, and none waits for another.
-    fn double(&self, old: Array<K>) {
+    ///
+    /// # Safety
+    ///
+    /// The array is of this directory.
+    unsafe fn double(&self, old: Array<K>) {
         assert!(old.depth() < DEPTH_MAX, "the depth limit refuses keys before");
         // SAFETY: arrays are freed when the directory is dropped.
         let entries = unsafe { old.entries() };

@@ -414,18 +414,21 @@ impl<K> Page<K> {
         Err(Miss { free, is_worn: dead > DEAD_MAX })
     }
 
-    /// Searches for a key without a pin, and returns the index of its slot, the slot, and its word. The caller has
-    /// checked that such keys can be peeked at.
+    /// Searches for a key without a pin, and returns the index of its slot, the slot, and its word.
     ///
     /// The result counts only if the caller then exchanges the word, or finds it unchanged. At the home, the word may
     /// be unpublished or dead. A key behind a slot that is just being claimed may be missed.
+    ///
+    /// # Safety
+    ///
+    /// [`Slot::can_peek`] returns `true`.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(crate) fn peek<Q>(&self, hash: Hash, key: &Q) -> Option<(usize, &Slot<K>, Word)>
+    pub(crate) unsafe fn peek<Q>(&self, hash: Hash, key: &Q) -> Option<(usize, &Slot<K>, Word)>
     where
         K: Borrow<Q> + 'static,
         Q: Eq + ?Sized,
     {
-        // SAFETY: callers have checked that keys can be peeked at.
+        // SAFETY: by the contract.
         let has_key = |slot: &Slot<K>| unsafe { slot.peek_key() }.borrow() == key;
         // Most keys are at their home, and are found there without the loop over the page.
         let home = hash.home();

@@ -13,6 +13,7 @@ use crate::leases::index::key_hash::Counted;
 use crate::leases::index::lease::IndexedLease;
 use crate::leases::state::grant::Grant;
 use crate::leases::state::holder::Tenure;
+use crate::sync::IS_MODEL;
 
 impl<K: Key> Tenure<K> {
     #[inline]
@@ -29,6 +30,7 @@ impl<K: Key> Tenure<K> {
     /// Returns the lease, if it was granted by a state that this tenure has had.
     #[inline]
     pub(super) fn granted_in(&self, state: State) -> Option<&Grant> {
+        debug_assert!(IS_MODEL || !state.is_granted() || self.state().is_granted());
         // SAFETY: it was written before the state that says so.
         state.is_granted().then(|| unsafe { self.lease.get() })
     }
@@ -36,6 +38,7 @@ impl<K: Key> Tenure<K> {
     /// Like [`granted_in`](Self::granted_in), for a lease that the index has granted.
     #[inline(always)]
     pub(in crate::leases) fn indexed_in(&self, state: State) -> Option<&IndexedLease> {
+        debug_assert!(IS_MODEL || !state.is_indexed() || self.state().is_indexed());
         // SAFETY: the flag is published with such a lease.
         state.is_indexed().then(|| unsafe { self.lease.indexed() })
     }

@@ -268,16 +268,16 @@ impl<K: Key> Tenure<K> {
 
     /// Lends the relay that serves all waits under a lease with distant deadlines. Only the work calls this.
     #[inline(always)]
-    pub(crate) fn relay(&self) -> impl core::ops::Deref<Target = Arc<Relay>> + Send + Sync {
+    pub(crate) fn relay(&self) -> Lent<'_, Relay> {
         self.relay_in(self.state()).unwrap_or_else(|| {
             self.notes().relay.set(self.new_own_relay());
             self.relay_in(self.state()).expect("it was just set")
         })
     }
 
-    /// Lends that relay, if the lease has had a wait. The result must not outlive this reference to the tenure.
+    /// Lends that relay, if the lease has had a wait.
     #[inline(always)]
-    pub(super) fn relay_in(&self, state: State) -> Option<Lent<Relay>> {
+    pub(super) fn relay_in(&self, state: State) -> Option<Lent<'_, Relay>> {
         // SAFETY: the notes keep it until the last reference to the tenure is dropped.
         state.has_notes().then(|| unsafe { self.notes().relay.get() })?
     }

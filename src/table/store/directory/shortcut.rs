@@ -98,7 +98,10 @@ impl<K> Shortcut<K> {
     #[inline(always)]
     pub(crate) fn page(&self, hash: Hash) -> Option<NonNull<Page<K>>> {
         let index = (hash.bits() >> (64 - self.depth)) as usize;
-        let page = if self.depth < DEPTH_MANY { self.entry(index) } else { self.computed(index) }?;
+        // SAFETY: the shift leaves `depth` bits.
+        let page = unsafe {
+            if self.depth < DEPTH_MANY { self.entry(index) } else { self.computed(index) }
+        }?;
         if self.depth >= TABLE_DEPTH_COLD {
             prefetch_home(page.as_ptr(), hash);
         }
@@ -114,16 +117,22 @@ impl<K> Shortcut<K> {
         }
     }
 
+    /// # Safety
+    ///
+    /// The depth is below [`DEPTH_MANY`], and `index` is below `1 << depth`.
     #[inline(always)]
-    fn entry(&self, index: usize) -> Option<NonNull<Page<K>>> {
+    unsafe fn entry(&self, index: usize) -> Option<NonNull<Page<K>>> {
         // SAFETY: if there are few pages, they have `1 << depth` entries, and the index has `depth` bits.
         let entry = unsafe { self.entries.get_unchecked(index) };
         // Acquire: pairs with `resume`, so that this thread sees the page's memory initialised.
         NonNull::new(entry.load(Ordering::Acquire).cast())
     }
 
+    /// # Safety
+    ///
+    /// The depth is at least [`DEPTH_MANY`], and `index` is below `1 << depth`.
     #[inline(always)]
-    fn computed(&self, index: usize) -> Option<NonNull<Page<K>>> {
+    unsafe fn computed(&self, index: usize) -> Option<NonNull<Page<K>>> {
         // SAFETY: if there are many pages, they have `1 << depth` bits, and the index has `depth` bits.
         let replaced = unsafe { self.replaced.get_unchecked(index / 64) };
         // Relaxed: a hint. The page's first life began before the table was shared. If this load misses that the page

@@ -155,7 +155,8 @@ impl<K> Arena<K> {
             //    stale peek can still raise it.
             let floor = next_floor(blank.page());
             if floor > window.floor_max() {
-                self.rest(blank.into_page());
+                // SAFETY: a blank owns its page.
+                unsafe { self.rest(blank.into_page()) };
                 continue;
             }
             // 3. Begin its next life above all ticks since its restart.
@@ -176,9 +177,11 @@ impl<K> Arena<K> {
         let pages = (bytes / size_of::<Page<K>>() as u64) as usize;
         self.retired.reclaim(stripes, pages, &mut |page| {
             if core::mem::needs_drop::<K>() {
-                Self::push(&self.stale, page.cast());
+                // SAFETY: the list hands over a page that its scan has found unprotected.
+                unsafe { Self::push(&self.stale, page.cast()) };
             } else {
-                self.make_ready(page.cast(), window);
+                // SAFETY: as above.
+                unsafe { self.make_ready(page.cast(), window) };
             }
         });
     }
@@ -192,22 +195,33 @@ impl<K> Arena<K> {
             // SAFETY: the page was on the stack. So it is private, and a scan has found it unprotected since it was last
             // reachable.
             unsafe { blank.page().drop_keys() };
-            self.make_ready(blank.into_page(), window);
+            // SAFETY: as above.
+            unsafe { self.make_ready(blank.into_page(), window) };
         }
     }
 
     /// Puts a private page without keys on the stack, unless it must rest first.
-    fn make_ready(&self, page: NonNull<Page<K>>, window: TickWindow) {
+    ///
+    /// # Safety
+    ///
+    /// As for [`push`](Self::push).
+    unsafe fn make_ready(&self, page: NonNull<Page<K>>, window: TickWindow) {
         // SAFETY: pages live as long as the arena.
         if !window.restarts && next_floor(unsafe { page.as_ref() }) > window.floor_max() {
-            self.rest(page);
+            // SAFETY: by the contract.
+            unsafe { self.rest(page) };
         } else {
-            Self::push(&self.ready, page);
+            // SAFETY: by the contract.
+            unsafe { Self::push(&self.ready, page) };
         }
     }
 
     /// Lets a private page without keys rest, as it has too few ticks left.
-    fn rest(&self, page: NonNull<Page<K>>) {
+    ///
+    /// # Safety
+    ///
+    /// The page is of this arena, and the caller owns it.
+    unsafe fn rest(&self, page: NonNull<Page<K>>) {
         // SAFETY: pages live as long as the arena.
         unsafe { page.as_ref() }.wipe();
         self.worn.rest(page.cast());
@@ -219,12 +233,17 @@ impl<K> Arena<K> {
             let page = page.cast::<Page<K>>();
             // SAFETY: pages live as long as the arena.
             unsafe { page.as_ref() }.restart();
-            Self::push(&self.ready, page);
+            // SAFETY: the list hands over a page that its scan has found unprotected.
+            unsafe { Self::push(&self.ready, page) };
         });
     }
 
-    /// Puts a page on a stack. A scan has found it unprotected.
-    fn push(stack: &AtomicPtr<Page<K>>, page: NonNull<Page<K>>) {
+    /// Puts a page on a stack.
+    ///
+    /// # Safety
+    ///
+    /// The page is of this arena, and the caller owns it. A scan has found it unprotected since it was last reachable.
+    unsafe fn push(stack: &AtomicPtr<Page<K>>, page: NonNull<Page<K>>) {
         // SAFETY: pages live as long as the arena. No thread reads the successors of this one, and it is on no stack.
         unsafe { page.as_ref().drop_successors() };
         // Relaxed: the exchange fails if the top has changed.
@@ -280,12 +299,17 @@ impl<K> Arena<K> {
             if let Some(page) = chunk.and_then(Chunk::fresh) {
                 return page;
             }
-            self.link(newest);
+            // SAFETY: it is from this arena's list.
+            unsafe { self.link(newest) };
         }
     }
 
     /// Allocates a chunk after the newest one. If another thread was first, frees it again: the other chunk has pages.
-    fn link(&self, newest: *mut Chunk<K>) {
+    ///
+    /// # Safety
+    ///
+    /// `newest` is null, or a chunk of this arena.
+    unsafe fn link(&self, newest: *mut Chunk<K>) {
         // SAFETY: chunks live as long as the arena.
         let chunk = unsafe { Chunk::allocate(newest, self.policy) };
         // SAFETY: the chunk was just allocated.

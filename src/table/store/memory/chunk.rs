@@ -156,7 +156,7 @@ impl<K> Chunk<K> {
     }
 
     fn page(&self, index: usize) -> NonNull<Page<K>> {
-        debug_assert!(index < self.pages);
+        assert!(index < self.pages);
         // SAFETY: the chunk has more than `index` pages.
         unsafe { self.policy.layout.nth(self.first, index) }
     }
