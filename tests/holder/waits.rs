@@ -1,8 +1,11 @@
 //! Long calls, and work that waits for events, whether distant deadlines or timers keep their leases.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::{Future, pending, poll_fn, ready};
-use std::task::{Poll, Waker};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::pin::pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use leasehold::{Cause, Lost};
@@ -177,5 +180,31 @@ fn a_wait_that_has_moved_to_another_task_keeps_its_renewals_when_the_former_one_
         assert!(task.run().is_none());
         world.pass(TERM * 9);
         assert!(watch.check().is_ok());
+    });
+}
+
+#[test]
+fn a_wait_ends_when_its_event_completes_or_panics_although_its_future_is_kept() {
+    in_each_world(|world| {
+        for panics in [false, true] {
+            let mut lease = world.acquire("ann", 1);
+            let watch = lease.watch();
+            let has_come = Rc::new(Cell::new(false));
+            let captured = has_come.clone();
+            let event = poll_fn(move |_| match captured.get() {
+                false => Poll::Pending,
+                true if panics => resume_unwind(Box::new(())),
+                true => Poll::Ready(()),
+            });
+            let mut wait = pin!(lease.renew_until(event));
+            let mut poll = || wait.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+            assert!(poll().is_pending());
+
+            has_come.set(true);
+            assert_eq!(catch_unwind(AssertUnwindSafe(poll)).is_err(), panics);
+            assert_eq!(Rc::strong_count(&has_come), 1, "the event was not dropped");
+            world.pass(RECLAIMED + TICK);
+            assert!(watch.check().is_err());
+        }
     });
 }
