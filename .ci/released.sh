@@ -1,19 +1,13 @@
 # The step `released`: runs the latest release's doc examples, examples and integration tests against today's source.
 # `semver` compares only signatures. `RELEASED_PARTS` selects some of: tests examples docs postgres.
 # shellcheck shell=bash disable=SC2154
-release=3b59aa11
+release=8525351f
 
 # Released files that cannot compile, as they use hidden items. Today's versions run instead.
 replaced_files=()
 
 # Released tests that check internals, or a result that was wrong.
 skipped_tests=(
-    # These expect the first probe at once, which could harm a task that polls by itself.
-    idle::a_pause_between_an_event_or_a_probe_and_its_poll_costs_no_lease
-    idle::each_request_that_times_out_gets_its_probe
-    idle::many_leases_on_one_thread_share_their_scouts
-    probes::a_hung_wait_is_found_although_its_pacer_has_gone
-    probes::a_pacer_that_blocks_its_worker_costs_no_neighbour_its_lease
     rolling:: # builds other releases from the Git history
 )
 

@@ -58,6 +58,24 @@ jobs:
           rustup default "$RUST"
       - run: bash .ci/run "$STEP"
 
+  # The gate pins its compiler. A path dependency shows users every warning of a newer one.
+  latest:
+    name: check on ${{ matrix.rust }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    strategy:
+      fail-fast: false
+      matrix:
+        rust: [stable, beta]
+    env:
+      RUSTUP_TOOLCHAIN: ${{ matrix.rust }}
+      RUSTFLAGS: -D warnings
+    steps:
+      - uses: actions/checkout@v5
+      - run: rustup toolchain install --profile minimal --no-self-update "$RUSTUP_TOOLCHAIN"
+      - run: cargo check --locked -p leasehold -p leasehold-postgres --no-default-features
+      - run: cargo check --locked -p leasehold -p leasehold-postgres -p type-tests --all-features
+
   miri:
     name: miri with ${{ matrix.borrows }} borrows ${{ matrix.features }}
     runs-on: ubuntu-24.04

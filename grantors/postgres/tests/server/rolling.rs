@@ -21,7 +21,7 @@ const REVISION_5: &str = "dae512f";
 /// The last commit with revision 6.
 const REVISION_6: &str = "86be84c";
 /// The latest release, which has revision 7.
-const LATEST: &str = "3b59aa11";
+const LATEST: &str = "8525351f";
 const OK: &str = "Ok(())";
 
 /// The privileges that the README lists, in a database that grants nothing to PUBLIC.
