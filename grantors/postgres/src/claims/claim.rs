@@ -148,7 +148,7 @@ impl<T: ?Sized> Claim<T> {
     ///
     /// # Cancel safety
     ///
-    /// As [`finish_in`](Self::finish_in#cancel-safety).
+    /// As [`finish_in`](Self::finish_in).
     #[cfg(feature = "sqlx")]
     pub async fn finish_in_sqlx(
         &self,

@@ -158,7 +158,7 @@ impl<T: ?Sized + 'static> Claims<T> {
     ///
     /// # Cancel safety
     ///
-    /// As [`push`](Self::push#cancel-safety).
+    /// As [`push`](Self::push).
     #[must_use = "the item may be rejected: await the reply, or call `wait`"]
     pub fn push_with(
         &self,
@@ -210,7 +210,7 @@ impl<T: ?Sized + 'static> Claims<T> {
     ///
     /// # Cancel safety
     ///
-    /// As [`push_in`](Self::push_in#cancel-safety).
+    /// As [`push_in`](Self::push_in).
     #[cfg(feature = "sqlx")]
     pub async fn push_in_sqlx(
         &self,
