@@ -292,7 +292,7 @@ fn lock_value(_: &mut Site) -> Scene {
 // ---- sessions ------------------------------------------------------------------------------------
 
 /// Returns sessions, and a function that lets their time pass.
-fn sessions() -> (Sessions<u64, u64>, Box<dyn Fn(Duration)>) {
+fn sessions() -> (Sessions<u64, u64>, impl Fn(Duration)) {
     let clock = ManualClock::new();
     let sessions = Sessions::builder().clock(clock.clone()).sweep_by_hand().build();
     let swept = sessions.clone();
@@ -300,12 +300,12 @@ fn sessions() -> (Sessions<u64, u64>, Box<dyn Fn(Duration)>) {
         clock.advance(time);
         swept.sweep();
     };
-    (sessions, Box::new(jump))
+    (sessions, jump)
 }
 
 fn insert(site: &mut Site) -> Scene {
     let (sessions, jump) = sessions();
-    site.jump = jump;
+    site.jump = Box::new(jump);
     let held = sessions.try_insert(1, 0, LONG).unwrap();
     let [owner, watched, audited] = for_each_party(sessions.clone());
     let request = async move |_| {

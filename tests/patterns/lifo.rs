@@ -189,7 +189,8 @@ fn a_delayed_job_begins_while_the_handler_whose_claim_found_it_ready_blocks() {
         jobs.push(1, 0).unwrap();
         jobs.push_with(2, 0, PushOptions::new().delay(TICK)).unwrap();
         world.clock.advance(2 * TICK);
-        pending().await
+        // Keep the queue alive.
+        pending::<()>().await;
     });
     stage.expect([Event::Blocked, Event::Began(2)]);
 }

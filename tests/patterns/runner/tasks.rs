@@ -174,3 +174,32 @@ fn an_unreliable_backend_stops_a_batch_run_but_not_a_service_or_its_shutdown() {
     pass(2 * SECOND);
     assert_eq!(done.run().unwrap().unwrap().returned, 0);
 }
+
+/// A backend whose leases expire on their way to the worker.
+struct Slow(World);
+
+impl Backend for Slow {
+    type Key = u64;
+    type Item = u64;
+    type Claim = Unconfirmed;
+
+    async fn next(&self, _: bool) -> Result<Delivery<u64, u64, Unconfirmed>, NextError> {
+        let lease = self.0.acquire("ann", 1);
+        self.0.jump(2 * TERM);
+        Ok(Delivery::new(1, Arc::new(1), Unconfirmed(lease)))
+    }
+}
+
+#[test]
+fn no_handler_starts_for_a_job_that_arrives_lost() {
+    let (world, mut executor) = (World::new(), Executor::new(0));
+    let (started, starts) = channel();
+    let runner = Runner::new(Slow(world.clone()), &world.leases, TERM);
+    let handler = move |job| {
+        started.send(()).unwrap();
+        hang(job)
+    };
+    let _running = runner.spawn_tasks(executor.spawner(), handler).unwrap();
+    executor.settle();
+    assert_eq!(starts.try_iter().count(), 0);
+}
