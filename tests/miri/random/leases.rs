@@ -1,6 +1,12 @@
 //! `Leases` in the index and in a shared table, and the probes of idle leases.
 
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
+use std::time::Duration;
 
 use async_executor::LocalExecutor;
 use fastrand::Rng;
@@ -163,9 +169,9 @@ async fn wait_under_key(holder: &Holder, key: &str, ledger: &Ledger, mut random:
     }
 }
 
-/// One thread has a task for each key, and the other two want those keys. So the tasks are probed, until their thread blocks.
+/// One thread has a task for each key, and blocks after a while. The other two request and revoke those keys.
 #[test]
-fn in_a_line_of_probes() {
+fn in_short_waits() {
     let leases = Leases::new();
     let ledgers = KEYS.map(|_| Ledger::default());
     let _never_free = leases.holder("owner", crate::TERM).acquire("never free").wait().unwrap();
@@ -187,4 +193,109 @@ fn in_a_line_of_probes() {
             }
         }));
     });
+}
+
+/// Under Miri, the usual term is too short for the sweeper to send a probe.
+const PROBED_TERM: Duration = Duration::from_secs(1);
+
+/// Awaits a future, and sets `is_probed` if its task is woken before it is ready.
+async fn note_probes<F: Future>(wait: F, is_probed: &Cell<bool>) -> F::Output {
+    let mut wait = pin!(wait);
+    let mut is_first = true;
+    poll_fn(|cx| {
+        let poll = wait.as_mut().poll(cx);
+        if poll.is_pending() && !is_first {
+            is_probed.set(true);
+        }
+        is_first = false;
+        poll
+    })
+    .await
+}
+
+/// An idle actor for each key on one thread, and standbys for all keys on the others.
+struct Line {
+    holder: Holder,
+    ledgers: [Ledger; KEYS.len()],
+    started_actors: AtomicUsize,
+    probed_actors: AtomicUsize,
+}
+
+impl Line {
+    /// Runs a new line, and returns whether each actor was probed.
+    fn probes_every_actor() -> bool {
+        let leases = Leases::new();
+        let _never_free = leases.holder("owner", crate::TERM).acquire("never free").wait().unwrap();
+        let line = Self {
+            holder: leases.holder("actor", PROBED_TERM),
+            ledgers: Default::default(),
+            started_actors: AtomicUsize::new(0),
+            probed_actors: AtomicUsize::new(0),
+        };
+        on_three_threads(&|number, random| match number {
+            0 => line.run_actors(random),
+            _ => line.run_standbys(),
+        });
+        line.probed_actors.into_inner() == KEYS.len()
+    }
+
+    async fn sleep(&self, time: Duration) {
+        let request = self.holder.acquire("never free").timeout(time);
+        assert_eq!(request.await.unwrap_err(), AcquireError::TimedOut);
+    }
+
+    async fn acquire(&self, key: usize) -> Checked<'_> {
+        Checked::new(self.holder.acquire(KEYS[key]).await, &self.ledgers[key]).unwrap()
+    }
+
+    async fn actor(&self, key: usize, idle_time: Duration, is_probed: &Cell<bool>) {
+        let mut held = self.acquire(key).await;
+        self.started_actors.fetch_add(1, Relaxed);
+        let wait = held.lease.renew_until(self.sleep(idle_time));
+        let is_kept = note_probes(wait, is_probed).await.is_ok();
+        let is_valid = held.call(|lease| lease.renew().is_ok());
+        assert!(is_kept || !is_valid, "a lease was renewed after its wait had lost it");
+        held.release();
+    }
+
+    fn run_actors(&self, random: &mut Rng) {
+        let is_probed = KEYS.map(|_| Cell::new(false));
+        let probed = || is_probed.iter().filter(|it| it.get()).count();
+        let executor = LocalExecutor::new();
+        let spawn = |key| {
+            let idle_time = PROBED_TERM * random.u32(6..=8);
+            executor.spawn(self.actor(key, idle_time, &is_probed[key]))
+        };
+        let tasks = Vec::from_iter((0..KEYS.len()).map(spawn));
+        block_on(executor.run(async {
+            // The executor is healthy, so a scout passes probes on to the other tasks.
+            while probed() < KEYS.len() && !tasks.iter().any(|task| task.is_finished()) {
+                self.sleep(PROBED_TERM * random.u32(4..12) / 8).await;
+            }
+            self.probed_actors.store(probed(), Relaxed);
+
+            // It blocks until the sweeper floods the line, and resumes around the last strikes.
+            thread::sleep(PROBED_TERM * random.u32(16..=24) / 8);
+            for task in tasks {
+                task.await;
+            }
+        }));
+    }
+
+    fn run_standbys(&self) {
+        while self.started_actors.load(Relaxed) < KEYS.len() {
+            thread::sleep(PROBED_TERM / 8);
+        }
+        let executor = LocalExecutor::new();
+        let spawn = |key| executor.spawn(async move { self.acquire(key).await.release() });
+        for task in Vec::from_iter((0..KEYS.len()).map(spawn)) {
+            block_on(executor.run(task));
+        }
+    }
+}
+
+#[test]
+fn in_a_line_of_probes() {
+    // On an overloaded machine, an actor can lose its lease before it sees a probe.
+    assert!((0..4).any(|_| Line::probes_every_actor()), "some actor was never probed");
 }
