@@ -1,4 +1,6 @@
-//! Tasks that poll by themselves, and the other remedies that `docs/holding.md` names for a backlog.
+//! The remedies that `docs/holding.md` names for a backlog, and tasks that poll their waits by themselves.
+//!
+//! The latter survive only because timers skip the backlog in this model. Real executors do not promise that.
 
 use std::time::Duration;
 
