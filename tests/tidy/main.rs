@@ -7,6 +7,7 @@
 //! - Each ordering has a loom model that fails without it, or a reason, in `tools/orderings/results.txt`.
 //! - No note says that something is still to be done.
 //! - Public docs use standard terms, not paraphrases.
+//! - No example on a page has a line that rustdoc hides and GitHub shows.
 //! - No new public name clashes with one of another module.
 //! - Each line of `tests/INVARIANTS.md` has a test.
 //! - Each test filter in `.ci` and `tools` matches the tests that it names, and no other module.
@@ -14,6 +15,7 @@
 //!
 //! Each check is also given a text that it must refuse.
 
+mod examples;
 mod filters;
 mod imports;
 mod lexer;

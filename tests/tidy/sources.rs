@@ -73,8 +73,13 @@ fn relative(path: &Path) -> String {
 
 /// Returns the pages below `docs`.
 pub(crate) fn pages() -> Vec<Source> {
+    pages_in(&["docs", "docs/internals"])
+}
+
+/// Returns the Markdown files in some folders.
+pub(crate) fn pages_in(folders: &[&str]) -> Vec<Source> {
     let list = |folder| fs::read_dir(root().join(folder)).expect("the pages are there");
-    let files = list("docs").chain(list("docs/internals"));
+    let files = folders.iter().flat_map(list);
     let paths = files.map(|file| relative(&file.expect("it can be read").path()));
     paths.filter(|path| path.ends_with(".md")).map(|path| Source::read(&path)).collect()
 }

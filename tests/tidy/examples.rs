@@ -1,0 +1,32 @@
+//! Examples on pages compile as GitHub shows them, so they have none of rustdoc's hidden lines.
+
+use crate::assert_none;
+use crate::sources::{Source, documents, pages_in};
+
+/// Returns whether rustdoc takes a block with this info string for Rust.
+fn is_rust(info: &str) -> bool {
+    let tags = ["", "rust", "no_run", "ignore", "should_panic", "compile_fail"];
+    info.split(',').any(|tag| tags.contains(&tag.trim()))
+}
+
+fn hidden_lines(page: &Source) -> Vec<String> {
+    let mut found = Vec::new();
+    let mut open_block = None;
+    for (at, line) in page.text.lines().map(str::trim).enumerate() {
+        if let Some(info) = line.strip_prefix("```") {
+            open_block = open_block.is_none().then_some(info);
+        } else if open_block.is_some_and(is_rust) && (line == "#" || line.starts_with("# ")) {
+            found.push(format!("{}:{}: only rustdoc hides `{line}`", page.path, at + 1));
+        }
+    }
+    found
+}
+
+#[test]
+fn pages_have_no_hidden_lines() {
+    let of_backend = pages_in(&["grantors/postgres", "grantors/postgres/docs"]);
+    assert_none(documents().chain(of_backend).flat_map(|page| hidden_lines(&page)).collect());
+    let count = |text| hidden_lines(&Source::of("a.md", text)).len();
+    assert_eq!(count("```rust,no_run\n# let a = 1;\n    #\n```\n```\n# }\n```"), 3);
+    assert_eq!(count("```rust\n#[test]\n```\n# Heading\n```sh\n# Comment\n```"), 0);
+}
