@@ -320,9 +320,9 @@ const FOOTPRINT: Table = Table {
         ("Peak of a process with a million idle actors, MiB", "million_actors/peak"),
         ("A new `LeasedMap`, KiB", "map_heap_new"),
         ("One that is empty again after 10,000 entries, KiB", "map_heap_emptied"),
-        ("A table of a million keys, bytes per key", "bytes_per_resource"),
     ],
     saved_only: &[
+        "bytes_per_resource",
         "wake_ups_200000/grown",
         "allocs_per_op",
         "large_busy_table_new_keys_512/peak",

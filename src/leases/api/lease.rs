@@ -146,9 +146,9 @@ impl<K: Key> Lease<K> {
     /// Awaits `event`, and keeps the lease valid while it is pending. When this returns, the lease is valid for at least
     /// one term, in which to handle the event.
     ///
-    /// Once the task is woken, it has a term to poll this future again, or loses the lease. To find a blocked runtime, the
-    /// task is also woken about once per term while a request is queued for the key, unless it polls this future at least
-    /// every half term. So a backlog of tasks can cost a lease: see [idle leases](crate::docs::holding#idle-leases).
+    /// Once this future is woken, it must be polled within a term, or the lease can be lost. Its event wakes it, and so do
+    /// the [probes](crate::docs::holding#idle-leases) that find a blocked executor. If a backlog of tasks or the consumer of
+    /// a `FuturesUnordered` can delay that poll, use [`renew_for`](Self::renew_for), which needs none.
     ///
     /// There is no time limit, so use this to wait for a message or another lease, not to run work.
     ///

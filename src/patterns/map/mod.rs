@@ -30,6 +30,8 @@ use crate::sync::std_arc::Arc;
 /// Values are accessed in short closures, which cannot `.await`. For slow work, hold the lease, [`get`](Self::get) a clone
 /// and [`insert`](Self::insert) the result. A slow closure, `clone` or `drop` of a value does not block other keys.
 ///
+/// Put large values in a `Box`: each call moves its value, and the map can keep room for 512 or more even when empty.
+///
 /// Keys are compared and cloned under a lock, so their methods must not call the map. If one of them panics, the
 /// operation has taken effect either completely or not at all.
 ///

@@ -105,8 +105,8 @@ impl<T, K> Job<T, K> {
     /// Waits for an event, such as a permit or a message, and keeps the lease valid while it is pending. The returned
     /// future resolves to `Result<F::Output, Lost>`.
     ///
-    /// The task is woken about once per term, and then has a term to poll this future again. So a blocked executor loses
-    /// the job, unless another wait or an unexpired limit keeps it.
+    /// This future is [probed](crate::docs::holding#idle-leases), and must be polled within a term of each wake-up. So a
+    /// blocked executor loses the job, unless another wait or an unexpired limit keeps it.
     ///
     /// There is no limit, so use [`renew_for`](Self::renew_for) for work that may hang. When this returns, the lease is
     /// valid for another term. A shutdown does not interrupt the wait before its deadline; see
