@@ -2,7 +2,7 @@
 //!
 //! Each watcher has a queue of its own. If a watcher is slow and its queue is full, the queue is emptied. The watcher
 //! then keeps nothing until it receives again, and gets a new snapshot with the number of changes that it missed. So
-//! one watcher's slowness costs the others nothing, and no watcher applies a change to a state that does not fit it.
+//! a slow watcher costs the others only its snapshots, and no watcher applies a change to a state that does not fit it.
 //!
 //! By default, a queue has room for one change per entry of the state. With a fixed size, the changes that arrive while a
 //! watcher processes a large snapshot would overflow it, and the watcher would get nothing but snapshots.
@@ -190,8 +190,8 @@ pub(super) trait Source<T>: Send + Sync {
 /// In a thread, call [`recv`](Self::recv) or [`iter`](Self::iter). In a task, call [`recv_async`](Self::recv_async) or
 /// use it as a [`Stream`]. `None` means that the stream has ended.
 ///
-/// A slow receiver does not delay others. If its [buffer](Self::max_unread) overflows, the changes are replaced by a
-/// snapshot that says how many it missed.
+/// No change waits for a slow receiver. If its [buffer](Self::max_unread) overflows, the changes are replaced by a
+/// snapshot that says how many it missed. A registry clones that snapshot under its lock, which delays its other calls.
 ///
 /// # Example
 ///
