@@ -29,6 +29,19 @@ fn a_locked_map_loses_no_update() {
 }
 
 #[test]
+fn a_queued_request_for_several_values_moves_to_another_thread() {
+    let visits = LockedMap::<String, u64>::new();
+    let mut home = visits.lock("home").wait();
+    let mut both = visits.lock_all(["about", "home"]);
+    assert_pending(&mut both);
+    thread::scope(|scope| {
+        scope.spawn(move || assert_eq!(*both.wait()[1], Some(1)));
+        *home = Some(1);
+        drop(home);
+    });
+}
+
+#[test]
 fn a_writer_waits_for_the_readers_and_downgrades() {
     let lock = KeyedRwLock::<String>::new();
     let readers = on_two_threads(|_| lock.read("page").wait());

@@ -267,7 +267,10 @@ const OTHERS: Table = Table {
         ("The last of 1,000 permits | the same", "permits_999_of_1000/semaphore"),
         ("A writer in a convoy of 128 threads, CPU time | a `KeyedLock`", "convoy_write_t128/lock"),
         ("The slowest grant while a table grows to a million keys | `dashmap`", "grow_max/dashmap"),
-        ("A new key, a million requests after a burst of 200,000 leases, of which 20 stay | a fresh `Leases`", "after_200000/fresh"),
+        (
+            "A new key, a million requests after a burst of 200,000 leases, of which 20 stay | a fresh `Leases`",
+            "after_200000/fresh",
+        ),
     ],
     saved_only: &[
         "permits_shared/key_mutex",
