@@ -27,7 +27,7 @@ const RESULTS: List = List {
         },
         Item {
             text: "**The main losses:** a heartbeat takes {}, against {} in locked maps of deadlines, and a job {}, against {} in a channel. \
-                On contended keys, threads take up to {} times as long as with the fastest keyed lock, and tasks up to {}. \
+                In our worst contended workloads, threads take {} times as long as with the fastest keyed lock, and tasks {}. \
                 See the [full results](docs/performance.md).",
             values: &[
                 ("beats_3000/heaps", Ours),
