@@ -8,6 +8,7 @@
 //! - No note says that something is still to be done.
 //! - Public docs use standard terms, not paraphrases.
 //! - No example on a page has a line that rustdoc hides and GitHub shows.
+//! - Each public future of both crates has a "Cancel safety" section, or links to one.
 //! - No new public name clashes with one of another module.
 //! - Each line of `tests/INVARIANTS.md` has a test.
 //! - Each test filter in `.ci` and `tools` matches the tests that it names, and no other module.
@@ -17,6 +18,7 @@
 
 mod examples;
 mod filters;
+mod futures;
 mod imports;
 mod lexer;
 mod names;
@@ -238,6 +240,22 @@ fn public_docs_use_standard_terms() {
     assert_eq!(PublicDocs::of(&module).uses("is over"), ["src/a.rs"]);
     assert_eq!(count("//! It is over.\n/// It is over.\npub(crate) fn f() {}"), 0);
     assert_eq!(count("/// `is over` is overdue.\n/// ```\n/// is over\n/// ```\npub fn f() {}"), 0);
+}
+
+#[test]
+fn public_futures_document_their_cancel_safety() {
+    let backend = all(&["grantors/postgres/src"]);
+    assert_none(LIBRARY.iter().chain(&backend).flat_map(futures::undocumented).collect());
+
+    let count = |text: &str| futures::undocumented(&Source::of("a.rs", text)).len();
+    for item in [
+        "pub async fn f() {}",
+        "pub fn f(\n) -> impl Future {}",
+        "pub struct A<K>(K);\nimpl<K> Future for A<K> {}",
+    ] {
+        assert_eq!(count(&format!("/// # Cancel safety\nfn g() {{}}\n\n{item}")), 1);
+        assert_eq!(count(&format!("/// # Cancel safety\n#[must_use]\n{item}")), 0);
+    }
 }
 
 // ---- references ----------------------------------------------------------------------------------

@@ -10,6 +10,10 @@ use crate::leases::Lost;
 use crate::sync::drop_when_done::DropWhenDone;
 
 /// Waits for an event `F`, and keeps the lease of a job `J`. Other crates cannot name it.
+///
+/// # Cancel safety
+///
+/// This is cancel safe if the event is.
 #[must_use = "futures do nothing unless you `.await` or poll them"]
 pub struct RenewUntil<'a, J, F>(DropWhenDone<Waiting<'a, F>>, PhantomData<&'a J>);
 
