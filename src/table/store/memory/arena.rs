@@ -492,7 +492,8 @@ mod tests {
         // SAFETY: pages live as long as the arena.
         let page = unsafe { draft.as_ref() };
         page.raise_top(TICK_MAX - TICK_SLACK);
-        Arena::push(&arena.ready, draft);
+        // SAFETY: the page is of this arena, and no other thread uses either.
+        unsafe { Arena::push(&arena.ready, draft) };
         assert_ne!(take(&arena, &stripes).into_page(), draft, "it is worn");
         assert!(page.slots().iter().all(|slot| slot.word().is_frozen()));
     }
