@@ -327,7 +327,7 @@ impl<T: Copy> Wheel<T> {
     }
 
     /// Puts an item into the bucket of its tick, and stores its position in its seat.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn link(&mut self, item: Item<T>) {
         debug_assert!(self.cursor <= item.tick, "the cursor is never after an entry");
         let place = BucketIndex::of(self.cursor, item.tick);
