@@ -9,6 +9,9 @@ replaced_files=()
 # Released tests that check internals, or a result that was wrong.
 skipped_tests=(
     rolling:: # builds other releases from the Git history
+    # These expect a future to yield with its result, which a `select!` can drop.
+    lifo::a_member_receives_while_one_that_has_just_joined_blocks
+    lifo::a_candidate_that_also_observes_takes_over_from_a_leader_that_blocks_at_once
 )
 
 # Prints the doc comments and the pages of the release's crate in a folder, as one module per file.
