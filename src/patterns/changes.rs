@@ -227,7 +227,7 @@ impl<T> Changes<T> {
     /// Sets how many unread changes are buffered. With zero, the receiver always gets the newest state and the number of
     /// changes that it missed.
     ///
-    /// The default is 1024, or one per entry of a larger registry, so that a receiver can catch up after a large snapshot.
+    /// The default is 1024 or the number of entries, whichever is larger, so that a receiver can catch up after a large snapshot.
     /// A limit that is set here does not grow.
     ///
     /// # Example
