@@ -91,6 +91,12 @@ impl<K> Entry<K> {
         self.began.elapsed()
     }
 
+    /// Records that the server has seen it, so it no longer needs a place behind a release.
+    pub(super) fn note_response(&mut self) {
+        self.has_failed = false;
+        self.lane = Lane::of(&self.request);
+    }
+
     /// Records whether its row is locked. Returns for how long it has been.
     pub(super) fn note_busy(&mut self, is_busy: bool) -> Duration {
         self.busy = is_busy.then(|| self.busy.unwrap_or_else(Instant::now));

@@ -66,8 +66,7 @@ impl<K> SharedQueue<K> {
     }
 
     /// Puts back a request that was taken, unless a newer message with its id has arrived meanwhile.
-    pub(super) fn put_back(&self, mut entry: Entry<K>) {
-        entry.lane = Lane::of(&entry.request);
+    pub(super) fn put_back(&self, entry: Entry<K>) {
         let mut queue = self.lock();
         let Some(mut newer) = queue.remove(entry.id()) else { return queue.insert(entry) };
         newer.supersede(&entry);
@@ -182,8 +181,18 @@ impl<K> Queue<K> {
         batch
     }
 
+    /// Takes up to `limit` listings that were due at `cutoff`, and that no queued release precedes.
+    pub(super) fn take_listings(&mut self, limit: usize, cutoff: Instant) -> Vec<Entry<K>> {
+        // A release that holds back a listing is due itself, so the driver does not spin.
+        let release = self.head(Lane::Release).map(|entry| (entry.due, entry.number));
+        let is_ready = |entry: &Entry<K>| {
+            entry.due <= cutoff && release.is_none_or(|place| (entry.due, entry.number) < place)
+        };
+        (0..limit).map_while(|_| self.pop_if(Lane::Listing, is_ready)).collect()
+    }
+
     /// Takes up to `limit` due entries from the head of a lane.
-    pub(super) fn take_due(&mut self, lane: Lane, limit: usize, now: Instant) -> Vec<Entry<K>> {
+    fn take_due(&mut self, lane: Lane, limit: usize, now: Instant) -> Vec<Entry<K>> {
         (0..limit).map_while(|_| self.pop_if(lane, |entry| entry.due <= now)).collect()
     }
 

@@ -17,7 +17,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::batch::{self, Limits};
-use super::entry::{Entry, Lane};
+use super::entry::Entry;
 use super::event::Event;
 use super::exchange::{Answer, Failure, Setting, Verdict, shielded};
 use super::leases::exchange;
@@ -252,12 +252,12 @@ impl<K: Key> Worker<K> {
         self.session.current().map(|link| link.installed).unwrap_or_default()
     }
 
-    /// Answers a round of the listings from before `cutoff`. A later one could miss a release that precedes it.
+    /// Answers a round of the listings from before `cutoff`. A later one could miss a request that precedes it.
     async fn list(&mut self, cutoff: Instant) {
         let Some(link) = self.session.current() else { return };
         let (schema, timing) = (self.session.schema(), self.timing);
         let setting = Setting { schema, space: &self.space, timing, process: self.number };
-        let round = self.queue.lock().take_due(Lane::Listing, ROUND, cutoff);
+        let round = self.queue.lock().take_listings(ROUND, cutoff);
         match timeout(timing.attempt(), self.listings.run(link, setting, round)).await {
             Ok(Ok(())) => {}
             Ok(Err(Failure::Lost(reason))) => self.session.lose(&reason),
@@ -302,7 +302,7 @@ impl<K: Key> Worker<K> {
     }
 
     fn answer(&mut self, mut entry: Entry<K>, answer: Answer) {
-        entry.has_failed = false;
+        entry.note_response();
         let id = entry.id();
         let promise = self.timing.promise();
         let busy = entry.note_busy(answer.what == Verdict::Busy);

@@ -93,6 +93,7 @@ impl World {
                 self.queue.lock().hurry(&entry.key, 1);
                 release.released();
             } else {
+                entry.note_response();
                 entry.wait(poll, HOUR);
                 self.queue.put_back(entry);
             }
@@ -161,6 +162,20 @@ fn every_lane_gets_a_share_when_all_are_backlogged() {
 }
 
 #[test]
+fn a_listing_waits_for_earlier_releases_but_not_for_later_ones() {
+    let world = World::new();
+    let mut held: Vec<_> = (0..4).map(|key| world.hold(key)).collect();
+    held.truncate(2);
+    assert!(world.leases.list("").now_or_never().is_none());
+    held.clear();
+    for expected in [0, 1] {
+        world.respond(world.take_up_to(1), HOUR);
+        let listings = world.queue.lock().take_listings(1, Instant::now());
+        assert_eq!(listings.len(), expected);
+    }
+}
+
+#[test]
 fn only_the_first_waiter_for_a_key_polls() {
     let world = World::new();
     let mut waiters: Vec<_> = (0..6).map(|number| world.ask(number % 2)).collect();
@@ -202,13 +217,15 @@ fn the_visits_per_request_do_not_grow_with_the_backlog() {
     }
 }
 
-/// Requests begin, are repeated and are withdrawn at random, also while a statement is in flight. Responses get lost.
+/// Requests begin, are repeated and are withdrawn at random, also while a statement is in flight. Statements and
+/// responses get lost.
 #[test]
-fn the_server_sees_each_key_in_order_and_releases_exactly_what_has_arrived() {
+fn the_server_sees_each_key_in_order_and_releases_exactly_what_was_sent() {
     for seed in 0..50 {
         let mut random = fastrand::Rng::with_seed(seed);
         let world = World::new();
         let mut live = Vec::new();
+        let mut sent = BTreeSet::new();
         let mut arrived = BTreeSet::new();
         let mut waiting = BTreeSet::new();
         let mut last_numbers = BTreeMap::new();
@@ -216,9 +233,11 @@ fn the_server_sees_each_key_in_order_and_releases_exactly_what_has_arrived() {
         let mut prerequisites = BTreeMap::new();
         for turn in 0.. {
             let batch = world.take_up_to(random.usize(1..9));
-            for entry in &batch {
+            sent.extend(batch.iter().filter(|entry| entry.is_ask()).map(Entry::id));
+            let arrives = random.u8(..5) > 0;
+            for entry in batch.iter().filter(|_| arrives) {
                 if entry.is_release() {
-                    assert!(arrived.contains(&entry.id()), "seed {seed}: a needless release");
+                    assert!(sent.contains(&entry.id()), "seed {seed}: a needless release");
                     waiting.remove(&entry.id());
                     continue;
                 }
@@ -248,7 +267,7 @@ fn the_server_sees_each_key_in_order_and_releases_exactly_what_has_arrived() {
                 }
             }
 
-            if random.u8(..5) == 0 {
+            if !arrives || random.u8(..5) == 0 {
                 batch.into_iter().for_each(|entry| world.queue.put_back(entry));
             } else {
                 world.respond(batch, HOUR);
