@@ -102,7 +102,7 @@ impl<T: Send + Sync + 'static> Claims<T> {
     /// Returns a [`Runner`], which calls a handler for each decoded item and takes care of retries, panics, hangs and
     /// shutdown. `name` and `term` are those of its [worker](Self::worker).
     pub fn runner(&self, name: impl Into<Arc<str>>, term: Duration) -> Runner<T> {
-        Runner::new(Source(self.worker(name, term)), &self.leases, term)
+        Runner::new(Source(self.worker(name, term).without_loops()), &self.leases, term)
     }
 }
 
@@ -173,7 +173,8 @@ impl<T: ?Sized + 'static> Claims<T> {
         Reply::new(async { pushed(&rows?.await?) })
     }
 
-    /// Adds an item in a transaction of yours: it can be claimed if that is committed, and from then on.
+    /// Adds an item in your transaction. It can be claimed after the commit, which an `until_empty`
+    /// [loop](super::Next#cancel-safety) may miss.
     ///
     /// Another program that pushes the same key waits until the transaction is over.
     ///

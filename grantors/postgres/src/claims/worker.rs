@@ -15,7 +15,7 @@ use tokio::time::Sleep;
 
 use super::claim::Claim;
 use super::deferral::Deferral;
-use super::driver::{Handle, Reporter, Step, Wish, Withdrawal};
+use super::driver::{Handle, Reporter, Step, Wish, Withdrawal, WorkerLoop};
 use super::item::{Item, Outcome, storable};
 use super::options::MAX_BATCH;
 use super::payload::{Decode, decode_safely};
@@ -38,6 +38,7 @@ pub struct Worker<T: ?Sized = str> {
     decode: Decode<T>,
     deferral: Option<Arc<Deferral>>,
     pub(super) reporter: Reporter,
+    own_loop: Option<WorkerLoop>,
 }
 
 impl<T: ?Sized> Worker<T> {
@@ -48,7 +49,13 @@ impl<T: ?Sized> Worker<T> {
         deferral: Option<Arc<Deferral>>,
     ) -> Self {
         let (name, reporter) = (holder.name().replace('\0', " ").into(), Reporter::default());
-        Self { name, holder, driver, decode, deferral, reporter }
+        let own_loop = Some(WorkerLoop::default());
+        Self { name, holder, driver, decode, deferral, reporter, own_loop }
+    }
+
+    /// Makes each request independent of those that were dropped before it.
+    pub(super) fn without_loops(self) -> Self {
+        Self { own_loop: None, ..self }
     }
 
     /// Returns a request for the next item: await it, or [wait](Next::wait) for it. Items with the highest priority come
@@ -89,6 +96,7 @@ impl<T: ?Sized> Worker<T> {
         let wish = Wish {
             worker,
             reporter: self.reporter.clone(),
+            own_loop: self.own_loop.clone(),
             max,
             waits: true,
             timeout: None,
@@ -174,7 +182,8 @@ impl<T: ?Sized> Clone for Worker<T> {
     fn clone(&self) -> Self {
         let (holder, name, driver) = (self.holder.clone(), self.name.clone(), self.driver.clone());
         let (deferral, reporter) = (self.deferral.clone(), self.reporter.clone());
-        Self { holder, name, driver, decode: self.decode, deferral, reporter }
+        let own_loop = self.own_loop.clone();
+        Self { holder, name, driver, decode: self.decode, deferral, reporter, own_loop }
     }
 }
 
@@ -194,9 +203,9 @@ impl<T: ?Sized> fmt::Debug for Worker<T> {
 /// A claimed item waits for at most a fifth of the promise (2 s by default), even for a pinned request. So a `select!`
 /// loop gets no item if another branch runs for longer than that at every turn. Spawn such work, or await the request alone.
 ///
-/// A request that follows a dropped one within a second continues its wait, so the loop polls an idle queue as rarely as a
-/// pinned request does. Its [`Empty`](NextError::Empty) can therefore predate the latest request by a round trip and 50 ms.
-/// A [timeout](Self::timeout) starts again with each request.
+/// A request within 2 s of a dropped one keeps its polling backoff, but restarts its [timeout](Self::timeout). If the same
+/// worker dropped it, [`Empty`](NextError::Empty) can date from any time since the loop began, and miss a later commit.
+/// A new worker always checks again.
 #[must_use = "a request is sent when it is awaited or waited for"]
 pub struct Next<T: ?Sized = str>(NextBatch<T>);
 

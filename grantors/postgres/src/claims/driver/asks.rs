@@ -15,7 +15,7 @@ use leasehold::claims::NextError;
 use leasehold::runner::backend::Report;
 use log::Level;
 
-use super::loops::{Kind, Loops};
+use super::loops::{Kind, Loops, WorkerLoop};
 use crate::claims::item::Item;
 use crate::driver::exit::Unconfirmed;
 use crate::logging::log_at;
@@ -28,6 +28,8 @@ const GRACE: Duration = Duration::from_millis(50);
 pub(crate) struct Wish {
     pub(crate) worker: Arc<str>,
     pub(crate) reporter: Reporter,
+    /// `None` for a runner, whose dropped requests are not turns of a loop.
+    pub(crate) own_loop: Option<WorkerLoop>,
     pub(crate) max: usize,
     /// Wait if no item is ready.
     pub(crate) waits: bool,
@@ -36,10 +38,10 @@ pub(crate) struct Wish {
 }
 
 impl Wish {
-    /// Returns its kind, unless it does not wait. Such a request always needs a response of its own.
-    fn kind(&self) -> Option<Kind> {
-        self.waits
-            .then_some(Kind { has_timeout: self.timeout.is_some(), until_empty: self.until_empty })
+    /// Returns its kind and its worker's loop, or `None` if it always needs a response of its own.
+    fn as_turn(&self) -> Option<(Kind, &WorkerLoop)> {
+        let own = self.own_loop.as_ref().filter(|_| self.waits)?;
+        Some((Kind { has_timeout: self.timeout.is_some(), until_empty: self.until_empty }, own))
     }
 }
 
@@ -74,8 +76,8 @@ struct Ask {
     waker: Option<Waker>,
     /// The statement in flight was sent after the caller asked. Only then does "nothing is ready" hold for this caller.
     is_covered: bool,
-    /// It continues a dropped request.
-    continues: bool,
+    /// The start of its worker's `until_empty` loop, if it continues that.
+    loop_start: Option<u64>,
     stage: Stage,
 }
 
@@ -128,15 +130,14 @@ impl Asks {
         let ticket = self.orphans.pop_first().map_or(self.last_ticket + 1, |(ticket, _)| ticket);
         self.last_ticket = self.last_ticket.max(ticket);
         let mut stage = self.asks.remove(&ticket).map_or(Stage::Queued, |orphan| orphan.stage);
-        let continues = wish.kind().is_some_and(|kind| self.loops.begin(kind));
-        if continues
-            && wish.until_empty
-            && matches!(stage, Stage::Queued)
-            && self.loops.is_queue_empty()
-        {
+        let turn = wish.as_turn();
+        let continues = turn.is_some_and(|(kind, _)| self.loops.is_open(kind));
+        let loop_start = turn.filter(|_| wish.until_empty).and_then(|(_, own)| own.start());
+        let is_empty = loop_start.is_some_and(|start| self.loops.is_empty_for(start));
+        if is_empty && matches!(stage, Stage::Queued) {
             stage = Stage::Failed(NextError::Empty);
         }
-        self.asks.insert(ticket, Ask { wish, waker: None, is_covered: false, continues, stage });
+        self.asks.insert(ticket, Ask { wish, waker: None, is_covered: false, loop_start, stage });
         (ticket, !continues)
     }
 
@@ -148,8 +149,10 @@ impl Asks {
         goes_alone: impl Fn(&Item) -> bool,
     ) -> Poll<Result<Vec<Item>, NextError>> {
         let ask = self.asks.get_mut(&ticket).expect("the caller has checked the ticket");
-        if let (Stage::Ready(..) | Stage::Failed(_), Some(kind)) = (&ask.stage, ask.wish.kind()) {
-            self.loops.end(kind);
+        if let (Stage::Ready(..) | Stage::Failed(_), Some((kind, own))) =
+            (&ask.stage, ask.wish.as_turn())
+        {
+            self.loops.end(kind, own);
         }
         let result = match &mut ask.stage {
             Stage::Ready(items, since) => {
@@ -184,9 +187,9 @@ impl Asks {
     ) -> Option<Waker> {
         let ask = self.asks.get_mut(&ticket)?;
         let waker = ask.waker.take();
-        match (ask.wish.kind(), why) {
-            (Some(kind), Withdrawal::Dropped) => self.loops.suspend(kind),
-            (Some(kind), Withdrawal::Failed) => self.loops.end(kind),
+        match (ask.wish.as_turn(), why) {
+            (Some((kind, own)), Withdrawal::Dropped) => self.loops.suspend(kind, own),
+            (Some((kind, own)), Withdrawal::Failed) => self.loops.end(kind, own),
             (None, _) => {}
         }
         let is_orphan = match ask.stage {
@@ -304,9 +307,10 @@ impl Asks {
     /// Fails or requeues the requests that a statement has left without items.
     pub(super) fn conclude(&mut self, backlog: Backlog) {
         self.loops.report(backlog == Backlog::Empty);
-        if self.loops.is_queue_empty() {
+        if backlog == Backlog::Empty {
             for ask in self.asks.values_mut() {
-                ask.is_covered |= ask.continues;
+                ask.is_covered |=
+                    ask.loop_start.is_some_and(|start| self.loops.is_empty_for(start));
             }
         }
         self.fail(|wish, is_covered| match backlog {

@@ -5,13 +5,13 @@
 //!
 //! A loop can be faster than a round trip. Then "the queue is empty" always predates the request that could receive
 //! it, and the caller may have pushed an item since. So the first such response is discarded, and the second in a row counts.
+//! Even that one can be stale, so it counts only for the worker that has dropped a request. The backoff is shared.
 
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The longest gap between two requests of one loop.
-const MAX_GAP: Duration = Duration::from_secs(1);
-/// How long a response that the queue is empty is kept for the next request.
-const EMPTY_TTL: Duration = Duration::from_millis(50);
+/// The longest gap between two requests of one loop. By default, an uncollected item is kept for as long.
+const MAX_GAP: Duration = Duration::from_secs(2);
 
 /// The options in which the requests of one loop agree.
 #[derive(Clone, Copy)]
@@ -26,44 +26,72 @@ impl Kind {
     }
 }
 
-#[derive(Clone, Copy, Default)]
-enum Emptiness {
-    #[default]
-    Unknown,
-    Reported,
-    Confirmed(Instant),
+/// The `until_empty` loop of one worker, if it has one. It is only locked under the driver's lock.
+#[derive(Clone, Default)]
+pub(crate) struct WorkerLoop(Arc<Mutex<Option<Span>>>);
+
+#[derive(Clone, Copy)]
+struct Span {
+    /// The count of responses when its first request was dropped.
+    start: u64,
+    open_until: Instant,
+}
+
+impl WorkerLoop {
+    /// Returns the start of the loop that a new request continues.
+    pub(super) fn start(&self) -> Option<u64> {
+        self.lock().filter(|span| Instant::now() < span.open_until).map(|span| span.start)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Span>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 #[derive(Default)]
 pub(super) struct Loops {
     /// For each kind: until when a new request continues a dropped one.
     open_until: [Option<Instant>; 4],
-    emptiness: Emptiness,
+    /// Counts the responses.
+    responses: u64,
+    /// All responses after this count have found the queue empty.
+    empty_since: u64,
 }
 
 impl Loops {
-    /// Records a new request. Returns whether it continues a dropped one.
-    pub(super) fn begin(&mut self, kind: Kind) -> bool {
-        let continues = self.open_until[kind.index()].is_some_and(|until| Instant::now() < until);
-        if !continues && kind.until_empty {
-            self.emptiness = Emptiness::Unknown;
-        }
-        continues
+    /// Returns whether a new request continues a dropped one of any worker.
+    pub(super) fn is_open(&self, kind: Kind) -> bool {
+        self.open_until[kind.index()].is_some_and(|until| Instant::now() < until)
+    }
+
+    /// Returns whether any loop waits for the queue to become empty.
+    pub(super) fn awaits_empty(&self) -> bool {
+        let is_open = |has_timeout| self.is_open(Kind { has_timeout, until_empty: true });
+        is_open(false) || is_open(true)
     }
 
     /// Records that a request was dropped while it waited.
-    pub(super) fn suspend(&mut self, kind: Kind) {
-        self.open_until[kind.index()] = Some(Instant::now() + MAX_GAP);
+    pub(super) fn suspend(&mut self, kind: Kind, own: &WorkerLoop) {
+        let open_until = Instant::now() + MAX_GAP;
+        self.open_until[kind.index()] = Some(open_until);
+        if kind.until_empty {
+            let start = own.start().unwrap_or(self.responses);
+            *own.lock() = Some(Span { start, open_until });
+        }
     }
 
     /// Records that a request has returned its result.
-    pub(super) fn end(&mut self, kind: Kind) {
+    pub(super) fn end(&mut self, kind: Kind, own: &WorkerLoop) {
         self.open_until[kind.index()] = None;
+        if kind.until_empty {
+            *own.lock() = None;
+        }
     }
 
     /// Makes the next requests poll, as the queue may have changed.
     pub(super) fn reset(&mut self) {
-        *self = Self::default();
+        self.open_until.fill(None);
+        self.empty_since = self.responses;
     }
 
     /// Returns until when any loop may continue.
@@ -73,15 +101,14 @@ impl Loops {
 
     /// Records whether a statement has found the queue empty.
     pub(super) fn report(&mut self, is_empty: bool) {
-        self.emptiness = match self.emptiness {
-            _ if !is_empty => Emptiness::Unknown,
-            Emptiness::Unknown => Emptiness::Reported,
-            Emptiness::Reported | Emptiness::Confirmed(_) => Emptiness::Confirmed(Instant::now()),
-        };
+        self.responses += 1;
+        if !is_empty {
+            self.empty_since = self.responses;
+        }
     }
 
-    /// Returns whether a request that continues a loop may report an empty queue.
-    pub(super) fn is_queue_empty(&self) -> bool {
-        matches!(self.emptiness, Emptiness::Confirmed(at) if at.elapsed() < EMPTY_TTL)
+    /// Returns whether the loop that began at `start` may report an empty queue.
+    pub(super) fn is_empty_for(&self, start: u64) -> bool {
+        self.responses >= start.max(self.empty_since) + 2
     }
 }

@@ -189,8 +189,9 @@ impl Driver {
             (state.is_in_flight, state.is_migrated) = (true, link.installed.is_complete());
             let (updates, covered) = state.updates.take(self.limit, budget);
             let waits = state.asks.queued().any(|wish| wish.waits);
-            let checks_empty =
-                state.asks.queued().any(|wish| wish.until_empty) && !handle.has_writes();
+            let awaits_empty = state.asks.queued().any(|wish| wish.until_empty)
+                || waits && state.asks.loops.awaits_empty();
+            let checks_empty = awaits_empty && !handle.has_writes();
             // Claim no more while the updates of earlier claims are piling up, or earlier items are about to be restored.
             let is_behind = updates.len() == self.limit
                 || state.overflow.restore_at().is_some_and(|at| at <= Instant::now());

@@ -39,12 +39,26 @@ async fn a_loop_on_an_idle_queue_backs_off_and_is_still_notified() {
         assert!(me.next().now_or_never().is_none());
         sleep(TICK).await;
     }
-    // A pinned request takes about ten. A stall of a second restarts the backoff.
+    // A pinned request takes about ten. A long stall restarts the backoff.
     let trips = proxy.take_round_trips() as u64;
     assert!(trips <= 20 + 5 * begun.elapsed().as_secs(), "{trips} round trips");
 
     open(server().port(), "idle loop").await.push("a", "").await.unwrap();
     assert_eq!(beside_a_ticker(|| me.next()).await.unwrap().key(), "a");
+}
+
+#[tokio::test]
+async fn a_slow_loop_with_a_new_worker_at_each_turn_backs_off() {
+    let proxy = Proxy::to(server().port());
+    let jobs = open(proxy.port, "slow ticker").await;
+    let begun = Instant::now();
+    proxy.take_round_trips();
+    for _ in 0..5 {
+        assert!(timeout(Duration::from_secs(1), jobs.worker("ann", LONG).next()).await.is_err());
+    }
+    // Without the backoff, each turn takes six.
+    let trips = proxy.take_round_trips() as u64;
+    assert!(trips <= 18 + 5 * (begun.elapsed().as_secs() - 5), "{trips} round trips");
 }
 
 #[tokio::test]
@@ -75,6 +89,51 @@ async fn a_loop_that_is_faster_than_a_round_trip_learns_that_the_queue_is_empty(
         // In this loop, no request is waiting when a response arrives.
         let is_empty = async || matches!(next().now_or_never(), Some(Err(NextError::Empty)));
         eventually("an empty queue", is_empty).await;
+    }
+}
+
+#[tokio::test]
+async fn a_loop_with_a_slow_branch_learns_that_the_queue_is_empty() {
+    let proxy = Proxy::to(server().port());
+    let jobs = open(proxy.port, "slow branch").await;
+    let me = jobs.worker("ann", LONG);
+    proxy.set_latency(TICK * 2);
+    let is_empty = async || {
+        sleep(TICK * 30).await;
+        matches!(me.next().until_empty().now_or_never(), Some(Err(NextError::Empty)))
+    };
+    eventually("an empty queue", is_empty).await;
+
+    // Now the driver polls for another request, between the turns of the loop.
+    tokio::select! {
+        job = jobs.worker("bob", LONG).next() => panic!("{job:?}"),
+        () = eventually("an empty queue beside an idle worker", is_empty) => {}
+    }
+}
+
+#[tokio::test]
+async fn a_dropped_request_hides_no_job_from_other_workers_or_runners() {
+    let jobs = open(server().port(), "foreign drop").await;
+    let client = server().client().await;
+    let next = || jobs.worker("ann", LONG).next().until_empty();
+    let drop_and_push = async || {
+        drop(next().now_or_never());
+        for _ in 0..2 {
+            assert_eq!(next().timeout(Duration::ZERO).await.unwrap_err(), NextError::Empty);
+        }
+        // This push notifies nobody.
+        let push = "DELETE FROM leasehold.idle WHERE space = 'foreign drop'; \
+            SELECT leasehold.push('foreign drop', 'a', '')";
+        client.batch_execute(push).await.unwrap();
+    };
+    for _ in 0..3 {
+        drop_and_push().await;
+        let runner = jobs.runner("ann", LONG).concurrency(4).until_empty();
+        let running = runner.spawn_tasks(tokio::spawn, |_| async { Ok::<(), String>(()) });
+        assert_eq!(running.unwrap().await.unwrap().finished, 1);
+
+        drop_and_push().await;
+        next().await.unwrap().finish().await.unwrap();
     }
 }
 
