@@ -92,8 +92,10 @@ async fn a_standby_that_selects_over_the_changes_and_a_new_campaign_leads() {
     };
     let (next, ()) = tokio::join!(timeout(DEADLINE, stand_by), resign);
     let next = next.expect("no failover");
-    sees(&election, Some("second")).await;
-    assert_eq!(election.leader().unwrap().token(), next.check().unwrap());
+    // The observer can first see the grant of a campaign that was dropped before its response arrived.
+    let token = next.check().unwrap();
+    let is_seen = async || election.leader().is_some_and(|leader| leader.token() == token);
+    eventually("the new leader", is_seen).await;
 }
 
 #[tokio::test]
