@@ -14,6 +14,7 @@ mod limits;
 mod link;
 mod logging;
 mod migration;
+mod planner;
 mod schema;
 mod sqlstate;
 mod unwind;

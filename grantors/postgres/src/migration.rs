@@ -15,16 +15,19 @@ use tokio_postgres::{Client, Error};
 
 use crate::error::{ConnectError, reason};
 use crate::logging::log_at;
+use crate::planner;
 use crate::schema::Schema;
 
 /// The revision that [`sql`] installs.
-const REVISION: i32 = 8;
+const REVISION: i32 = 9;
 /// The first revision with values, listings and the queue's current functions.
 const COMPLETE: i32 = 5;
 /// The first revision with pools, and with renewals during a grace.
 pub(crate) const POOLS: i32 = 7;
+/// The first revision with the table `pending_refund`.
+pub(crate) const REFUNDS: i32 = 8;
 /// The first revision with today's rules for claims and sweeps.
-const RULES: i32 = 7;
+pub(crate) const RULES: i32 = 7;
 /// The last schema without `revision()`, and the oldest that this client can use.
 const BASELINE: i32 = 4;
 
@@ -75,6 +78,7 @@ pub fn sql(schema: &str) -> String {
         .replace("{functions}", &created(&objects, &["FUNCTION"]))
         .replace("{has_revision}", HAS_REVISION)
         .replace("{objects}", &objects)
+        .replace("{by_index}", &planner::for_function())
         .replace("{revision}", &REVISION.to_string());
     schema.fill(&script)
 }

@@ -17,6 +17,7 @@ use super::error::EndError;
 use super::item::{Item, Outcome};
 use super::worker::Worker;
 use crate::check::{Check, GuardError};
+use crate::planner::Planning;
 
 const NOT_COMMITTED: &str =
     "the handler returned Ok without committing the transaction of `finish_in`";
@@ -110,15 +111,19 @@ impl<T: Send + Sync + 'static> BackendClaim for Running<T> {
                 // The lease ran out first, or the response was lost. If the transaction was rolled back, the item still
                 // counts this attempt.
                 ended if may_be_gone => {
-                    let sql = "SELECT FROM {schema}.item WHERE space = $1 AND key = $2 AND attempts >= $3";
                     let values: Vec<Value> = vec![
                         (Box::new(driver.space.clone()), Type::TEXT),
                         (Box::new(item.to_string()), Type::TEXT),
                         (Box::new(i64::from(item.grant().attempt)), Type::INT8),
                     ];
-                    let sql = driver.schema.fill(sql);
-                    let rows =
-                        driver.call(Statement { sql, values, bytes: 0, is_write: false }).await;
+                    let statement = Statement {
+                        sql: driver.schema.fill(include_str!("has_attempt.sql")),
+                        values,
+                        planning: Planning::ByIndex,
+                        bytes: 0,
+                        is_write: false,
+                    };
+                    let rows = driver.call(statement).await;
                     if rows.is_ok_and(|rows| rows.is_empty()) {
                         Ok(())
                     } else {

@@ -19,6 +19,7 @@ use super::options::{MAX_ITEM, Push, PushOptions};
 use super::payload::{Decode, IntoItem};
 use super::worker::Worker;
 use crate::driver::exchange::is_unencodable;
+use crate::planner::Planning;
 
 /// A job queue in PostgreSQL, whose items have unique keys. Clones share the queue and its connections. Created by
 /// [`Connect::claims`](crate::Connect::claims).
@@ -417,7 +418,8 @@ impl<T: ?Sized + 'static> Claims<T> {
     fn statement<const N: usize>(&self, sql: &str, more: [Value; N], bytes: usize) -> Statement {
         let mut values: Vec<Value> = vec![(Box::new(self.driver.space.clone()), Type::TEXT)];
         values.extend(more);
-        Statement { sql: self.driver.schema.fill(sql), values, bytes, is_write: false }
+        let sql = self.driver.schema.fill(sql);
+        Statement { sql, values, planning: Planning::Default, bytes, is_write: false }
     }
 
     fn pushing(&self, push: Push) -> Statement {

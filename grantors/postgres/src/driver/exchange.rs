@@ -11,6 +11,7 @@ use tokio_postgres::types::{FromSql, ToSql, Type};
 use tokio_postgres::{Client, Error, Row};
 
 use crate::error::reason;
+use crate::planner::Planning;
 use crate::schema::Schema;
 use crate::sqlstate::Class;
 
@@ -142,6 +143,7 @@ pub(crate) fn micros(time: Duration) -> i64 {
 pub(crate) async fn transact(
     client: &Client,
     (limit, lock, commit): (Duration, Duration, Duration),
+    planning: Planning,
     statement: &str,
     values: &[(&(dyn ToSql + Sync), Type)],
 ) -> Result<(Vec<Row>, Option<Error>), Error> {
@@ -150,7 +152,8 @@ pub(crate) async fn transact(
     // No settings of the session: behind a pooler, other clients get it next.
     let begin = format!(
         "BEGIN ISOLATION LEVEL READ COMMITTED, READ WRITE; SET LOCAL statement_timeout = {limit}; \
-         SET LOCAL lock_timeout = {lock}; SET LOCAL idle_in_transaction_session_timeout = {limit}"
+         SET LOCAL lock_timeout = {lock}; SET LOCAL idle_in_transaction_session_timeout = {limit}; {}",
+        planning.for_transaction()
     );
     let rows = client.query_typed(statement, values);
     // A transaction that notifies waits for the commits of all others that do, and these may be slow. This is a message

@@ -11,6 +11,7 @@ use super::entry::Entry;
 use super::exchange::{Answer, Setting, Verdict, is_unencodable, micros, patience, transact};
 use crate::link::Link;
 use crate::migration::POOLS;
+use crate::planner::Planning;
 
 /// The requests by columns, as the database takes them.
 #[derive(Default)]
@@ -114,7 +115,8 @@ pub(crate) async fn exchange<K>(
     };
     let statement = schema.fill("SELECT * FROM {schema}.") + function;
     let limit = patience(timing);
-    let done = transact(&link.client, (limit, limit, limit), &statement, values).await;
+    let done =
+        transact(&link.client, (limit, limit, limit), Planning::Default, &statement, values).await;
     // What was done without BEGIN is found when the requests are repeated.
     let rows = done.and_then(|(rows, error)| error.map_or(Ok(rows), Err));
     if rows.as_ref().is_err_and(is_unencodable) {

@@ -17,6 +17,7 @@ use tokio_postgres::{Error, Row};
 use super::entry::Entry;
 use super::exchange::{Failure, Setting, is_unencodable, transact};
 use crate::link::Link;
+use crate::planner::Planning;
 
 /// How many listings share a round trip.
 pub(super) const ROUND: usize = 16;
@@ -150,6 +151,7 @@ async fn query(
     let (rows, refusal) = transact(
         &link.client,
         (limit, limit, limit),
+        Planning::Default,
         &schema.fill(statement),
         &[(&space, Type::TEXT), value],
     )

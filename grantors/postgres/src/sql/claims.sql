@@ -1,7 +1,7 @@
 -- Job queues: the functions that claim items, and renew and end claims. Times are in microseconds.
 --
 -- Each step first locks its rows with SKIP LOCKED and then changes them all by `ctid` in one statement. So it never waits
--- for a user's transaction, and its plan needs no statistics, which are rarely right for a queue.
+-- for a user's transaction. `planner.rs` explains why its plans need no statistics.
 
 -- Returns whether new sessions of this role are read-only. The queue's own session may predate that.
 CREATE OR REPLACE FUNCTION {schema}.is_read_only() RETURNS boolean LANGUAGE plpgsql STABLE AS $leasehold$
@@ -35,15 +35,15 @@ BEGIN
         UPDATE {schema}.item i SET attempts = i.attempts - 1, due = CASE i.due WHEN 'infinity' THEN now() ELSE i.due END
             WHERE i.ctid = (
                 SELECT o.ctid FROM {schema}.item o
-                    WHERE o.key = lapsed.key AND o.space = lapsed.space AND o.attempts >= lapsed.attempts
+                    WHERE o.key = ANY (ARRAY[lapsed.key]) AND o.space = lapsed.space AND o.attempts >= lapsed.attempts
                         AND (o.due < 'infinity' OR o.token = lapsed.token) AND (o.claim IS NULL OR o.due <= clock_timestamp())
-                    FOR NO KEY UPDATE SKIP LOCKED);
+                    ORDER BY o.key FOR NO KEY UPDATE SKIP LOCKED);
         IF NOT FOUND THEN
             -- The row of a claimed item belongs to its worker.
             INSERT INTO {schema}.pending_refund (space, token, claim, key)
                 SELECT o.space, o.token, id, o.key FROM {schema}.item o
-                    WHERE o.key = lapsed.key AND o.space = lapsed.space AND o.attempts >= lapsed.attempts
-                        AND o.claim IS NOT NULL
+                    WHERE o.key = ANY (ARRAY[lapsed.key]) AND o.space = lapsed.space AND o.attempts >= lapsed.attempts
+                        AND o.claim IS NOT NULL ORDER BY o.key
                 ON CONFLICT DO NOTHING;
         END IF;
     END IF;
@@ -162,7 +162,7 @@ DECLARE
     has_suspect boolean := false;
     -- A cursor locks only the rows that are fetched.
     candidates NO SCROLL CURSOR FOR
-        SELECT i.ctid AS place, i.due, i.attempts, i.claim,
+        SELECT i.ctid AS place, i.due, i.attempts, i.claim, i.token,
             i.claim IS NOT NULL AND (i.attempts >= i.max_attempts - 1 OR i.last_error LIKE {schema}.lost('%')) AS is_suspect,
             octet_length(i.key)::bigint + octet_length(i.item) + coalesce(octet_length(i.last_error), 0) AS size,
             CASE
@@ -202,6 +202,10 @@ BEGIN
         LOOP
             FETCH candidates INTO ready;
             EXIT WHEN NOT FOUND;
+            IF ready.claim IS NOT NULL THEN
+                -- `settle` has skipped its refund, which a burial or a new claim would lose.
+                CONTINUE WHEN EXISTS (SELECT FROM {schema}.pending_refund r WHERE r.space = of_space AND r.token = ready.token);
+            END IF;
             IF ready.is_suspect AND ready.fault IS NULL THEN
                 has_suspect := true;
                 CONTINUE WHEN skips_suspects;
@@ -364,14 +368,16 @@ CREATE OR REPLACE FUNCTION {schema}.exchange_items(
     answer text, number int, time_us bigint, id uuid, new_token bigint, attempt int, bytes bigint,
     of_key text, of_item text, error text
 ) LANGUAGE plpgsql
--- Planning would cost more than most calls. A plan that is made while a table is small must suit many rows too.
-SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off
+-- Planning would cost more than most calls.
+SET plan_cache_mode = force_generic_plan {by_index}
 AS $leasehold$
 DECLARE
     promise interval := promise_us * interval '1 microsecond';
     client uuid := lpad(to_hex(process), 32, '0');
     is_served boolean := sizes = '{}';
     is_drained boolean := false;
+    level int;
+    first_due timestamptz;
 BEGIN
     -- A statement of the lost connection may still be running, and this one would not see its changes.
     IF NOT pg_try_advisory_xact_lock(process) THEN
@@ -387,8 +393,9 @@ BEGIN
     IF unanswered IS NOT NULL THEN
         -- No worker has seen these items. They were taken from the front, and go back there in their order.
         UPDATE {schema}.item i SET claim = NULL, attempts = i.attempts - 1,
-            due = least(now(), (SELECT min(o.due) FROM {schema}.item o WHERE o.space = i.space AND o.priority = i.priority))
-                - u.n * interval '1 microsecond'
+            due = least(now(), (
+                SELECT o.due FROM {schema}.item o WHERE o.space = i.space AND o.priority = i.priority ORDER BY o.due LIMIT 1
+            )) - u.n * interval '1 microsecond'
             FROM unnest(ARRAY (
                 SELECT o.ctid FROM {schema}.item o
                     WHERE o.claim BETWEEN rpad(unanswered, 32, '0')::uuid AND rpad(prefix, 32, '0')::uuid
@@ -416,9 +423,14 @@ BEGIN
         END LOOP;
     END IF;
     IF is_drained AND checks_empty AND answer = 'waits' AND time_us IS NULL THEN
-        IF NOT EXISTS (SELECT FROM {schema}.item i WHERE i.space = of_space AND i.due < 'infinity')
-            AND NOT EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = of_space)
-        THEN
+        -- Buried items come last in each priority, so only its first item is read.
+        level := -32769;
+        LOOP
+            SELECT i.priority, i.due INTO level, first_due FROM {schema}.item i
+                WHERE i.space = of_space AND i.priority > level ORDER BY i.priority, i.due LIMIT 1;
+            EXIT WHEN NOT FOUND OR first_due < 'infinity';
+        END LOOP;
+        IF first_due IS NULL AND NOT EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = of_space) THEN
             answer := 'empty';
             RETURN NEXT;
         END IF;

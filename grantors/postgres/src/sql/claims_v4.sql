@@ -65,7 +65,7 @@ CREATE OR REPLACE FUNCTION {schema}.exchange_claims(
     delays_us bigint[], errors text[]
 ) RETURNS TABLE (
     number bigint, answer text, new_token bigint, rest_us bigint, of_key text, of_item text, attempt int, error text
-) LANGUAGE plpgsql AS $leasehold$
+) LANGUAGE plpgsql {by_index} AS $leasehold$
 DECLARE
     promise interval := promise_us * interval '1 microsecond';
     asked uuid[] := '{}';
@@ -74,8 +74,6 @@ DECLARE
     m record;
 BEGIN
     PERFORM {schema}.durable(), {schema}.limit_stall(promise);
-    -- As for leases: many items may arrive at once.
-    PERFORM set_config('enable_seqscan', 'off', true);
     -- A statement of the lost connection may still be at work on the same messages, where this one cannot see it.
     IF NOT pg_try_advisory_xact_lock(process) THEN
         RETURN QUERY SELECT k.number, 'busy', NULL::bigint, NULL::bigint, NULL, NULL, NULL::int, NULL
@@ -104,7 +102,7 @@ BEGIN
     END LOOP;
     IF asked <> '{}' THEN
         next_due := {schema}.claim(of_space, asked, asking, promise);
-        DELETE FROM {schema}.idle w USING {schema}.item i WHERE w.id = ANY (asked) AND i.claim = w.id;
+        DELETE FROM {schema}.idle w WHERE w.id = ANY (ARRAY (SELECT i.claim FROM {schema}.item i WHERE i.claim = ANY (asked)));
         IF next_due <= clock_timestamp() THEN
             PERFORM {schema}.wake(of_space);
         END IF;
@@ -113,11 +111,11 @@ BEGIN
         INSERT INTO {schema}.idle (id, space, expires)
             SELECT a.id, of_space, clock_timestamp() + promise
                 FROM unnest(ids::uuid[], queues) AS a (id, queues)
-                WHERE a.queues AND a.id = ANY (asked) AND NOT EXISTS (SELECT FROM {schema}.item i WHERE i.claim = a.id)
-                    AND NOT EXISTS (
-                        SELECT FROM {schema}.idle w
-                            WHERE w.id = a.id AND w.expires >= clock_timestamp() + promise * 0.75
-                    )
+                WHERE a.queues AND a.id = ANY (asked)
+                    AND (SELECT i.claim FROM {schema}.item i WHERE i.claim = a.id LIMIT 1) IS NULL
+                    AND (
+                        SELECT w.expires >= clock_timestamp() + promise * 0.75 FROM {schema}.idle w WHERE w.id = a.id
+                    ) IS NOT TRUE
             ON CONFLICT (id) DO UPDATE SET expires = excluded.expires;
     END IF;
     RETURN QUERY
@@ -125,7 +123,9 @@ BEGIN
             i.token, (extract(epoch FROM next_due - clock_timestamp()) * 1000000)::bigint,
             i.key, i.item, i.attempts, i.last_error
         FROM unnest(kinds, ids::uuid[], queues) WITH ORDINALITY AS a (kind, id, queues, number)
-            LEFT JOIN {schema}.item i ON i.claim = a.id AND i.due > clock_timestamp()
+            LEFT JOIN LATERAL (
+                SELECT o.* FROM {schema}.item o WHERE o.claim = a.id AND o.due > clock_timestamp() LIMIT 1
+            ) i ON true
         WHERE a.kind = 'ask';
 END
 $leasehold$;

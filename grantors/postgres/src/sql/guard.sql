@@ -17,11 +17,11 @@ $leasehold$;
 -- Under SERIALIZABLE, a query takes predicate locks on every row and index page that it reads, and so conflicts with the
 -- transactions that write them. Therefore the functions that users call in their transactions
 --
---   * forbid sequential scans, and hide conditions in `(...) IS TRUE` if an index on them would lead to other rows;
+--   * read only their own rows, in the way that `planner.rs` explains;
 --   * find a claimed item by the id of its claim, if the client has set `leasehold.claim`. A push inserts into the pages
 --     of the primary key, but never into the index of claims.
 CREATE OR REPLACE FUNCTION {schema}.guard(of_key text, of_token bigint) RETURNS void
-LANGUAGE plpgsql SET enable_seqscan = off AS $leasehold$
+LANGUAGE plpgsql {by_index} AS $leasehold$
 DECLARE
     of_claim uuid := nullif(current_setting('leasehold.claim', true), '');
     ends timestamptz;

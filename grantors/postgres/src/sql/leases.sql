@@ -92,7 +92,7 @@ DECLARE
     is_new boolean := false;
     is_guarded boolean;
 BEGIN
-    SELECT w.place INTO own FROM {schema}.waiter w WHERE w.id = of_id AND w.key = of_key;
+    SELECT w.place INTO own FROM {schema}.waiter w WHERE w.id = of_id AND (w.key = of_key) IS TRUE;
     LOOP
         -- 1. Look at the resource, without a lock at first: a request that is refused waits for no other statement.
         IF is_locked THEN
@@ -176,11 +176,13 @@ BEGIN
                 taken = CASE WHEN is_held THEN (lease.id || l.taken)[1:8] ELSE l.taken END
                 WHERE l.key = of_key AND l.space = of_space
                 RETURNING l.token INTO new_token;
-            DELETE FROM {schema}.waiter w WHERE w.id IN (
+            -- Delete its place in the queue, and the expired ones that it has passed. A takeover that is not queued passes none.
+            DELETE FROM {schema}.waiter w WHERE w.id = ANY (ARRAY (
                 SELECT o.id FROM {schema}.waiter o
                     WHERE o.key = of_key AND o.space = of_space AND (o.id = of_id OR o.expires < at)
+                        AND o.place <= coalesce(own.place, CASE WHEN is_held THEN 0 ELSE 9223372036854775807 END)
                     FOR UPDATE SKIP LOCKED
-            );
+            ));
             IF own.place IS NOT NULL THEN
                 DELETE FROM {schema}.lease_request r WHERE r.id = of_id;
             END IF;
@@ -198,9 +200,10 @@ BEGIN
         held_by := CASE WHEN is_held OR is_next THEN lease.holder END;
         IF held_by IS NULL AND of_key LIKE 'shared/%/gate' THEN
             -- A reader of revision 6 retries for as long as no name is given, so name the writer that waits.
-            SELECT r.holder INTO held_by FROM {schema}.waiter w JOIN {schema}.lease_request r USING (id)
+            SELECT (SELECT r.holder FROM {schema}.lease_request r WHERE r.id = w.id) INTO held_by FROM {schema}.waiter w
                 WHERE w.key = of_key AND w.space = of_space AND w.expires > at
-                    AND NOT EXISTS (SELECT FROM {schema}.lease_slot_request s WHERE s.id = w.id)
+                    AND (SELECT r.id FROM {schema}.lease_request r WHERE r.id = w.id) IS NOT NULL
+                    AND (SELECT s.id FROM {schema}.lease_slot_request s WHERE s.id = w.id) IS NULL
                 ORDER BY w.place LIMIT 1;
         END IF;
         RETURN;
@@ -390,7 +393,7 @@ CREATE OR REPLACE FUNCTION {schema}.exchange(
     of_space text, process bigint, promise_us bigint, margin_us bigint, kinds text[], keys text[], ids text[],
     holders text[], queues boolean[], takes_over boolean[], tokens bigint[], graces_us bigint[]
 ) RETURNS TABLE (number bigint, answer text, found_token bigint, held_by text, rest_us bigint)
-LANGUAGE plpgsql AS $leasehold$
+LANGUAGE plpgsql {by_index} AS $leasehold$
 DECLARE
     promise interval := promise_us * interval '1 microsecond';
     margin interval := margin_us * interval '1 microsecond';
@@ -406,8 +409,6 @@ BEGIN
     IF cardinality(kinds) > 4 THEN
         PERFORM {schema}.limit_stall(promise);
     END IF;
-    -- The session keeps the plans that it makes while a table is small. They must be good for many rows, too.
-    PERFORM set_config('enable_seqscan', 'off', true);
     -- The last transaction of the lost connection may not be committed yet. A release would not see what it has granted.
     IF NOT pg_try_advisory_xact_lock(process) THEN
         RETURN QUERY SELECT k.number, 'busy', NULL::bigint, NULL, NULL::bigint

@@ -1,37 +1,43 @@
--- Deletes what has not been used for an hour. Returns whether there is more.
-CREATE OR REPLACE FUNCTION {schema}.sweep() RETURNS boolean LANGUAGE plpgsql AS $leasehold$
+-- Deletes what has not been used for an hour, and the refunds that no item can get. Returns whether there is more.
+CREATE OR REPLACE FUNCTION {schema}.sweep() RETURNS boolean LANGUAGE plpgsql {by_index} AS $leasehold$
 DECLARE
     deleted bigint;
 BEGIN
-    DELETE FROM {schema}.waiter WHERE id IN (
-        SELECT w.id FROM {schema}.waiter w WHERE w.expires < clock_timestamp() - interval '1 hour'
+    DELETE FROM {schema}.waiter WHERE ctid = ANY (ARRAY (
+        SELECT w.ctid FROM {schema}.waiter w WHERE w.expires < clock_timestamp() - interval '1 hour'
             LIMIT 1000 FOR UPDATE SKIP LOCKED
-    );
-    DELETE FROM {schema}.idle WHERE id IN (
-        SELECT w.id FROM {schema}.idle w WHERE w.expires < clock_timestamp() - interval '1 hour'
+    ));
+    DELETE FROM {schema}.idle WHERE ctid = ANY (ARRAY (
+        SELECT w.ctid FROM {schema}.idle w WHERE w.expires < clock_timestamp() - interval '1 hour'
             LIMIT 1000 FOR UPDATE SKIP LOCKED
-    );
-    DELETE FROM {schema}.lapsed_claim WHERE claim IN (
-        SELECT l.claim FROM {schema}.lapsed_claim l WHERE l.noticed < clock_timestamp() - interval '1 hour' AND NOT EXISTS (
-            SELECT FROM {schema}.item i
-                WHERE i.claim BETWEEN {schema}.process_bound(l.claim, '0') AND {schema}.process_bound(l.claim, 'f')
+    ));
+    DELETE FROM {schema}.lapsed_claim WHERE ctid = ANY (ARRAY (
+        SELECT l.ctid FROM {schema}.lapsed_claim l WHERE CASE WHEN l.noticed < clock_timestamp() - interval '1 hour' THEN (
+            SELECT i.claim FROM {schema}.item i
+                WHERE i.claim BETWEEN {schema}.process_bound(l.claim, '0') AND {schema}.process_bound(l.claim, 'f') LIMIT 1
+        ) IS NULL END LIMIT 1000 FOR UPDATE SKIP LOCKED
+    ));
+    DELETE FROM {schema}.pending_refund WHERE ctid = ANY (ARRAY (
+        SELECT r.ctid FROM {schema}.pending_refund r WHERE r.token IS DISTINCT FROM (
+            SELECT i.token FROM {schema}.item i WHERE i.key = ANY (ARRAY[r.key]) AND i.space = r.space ORDER BY i.key
         ) LIMIT 1000 FOR UPDATE SKIP LOCKED
-    );
-    DELETE FROM {schema}.lease_request WHERE id IN (
-        SELECT r.id FROM {schema}.lease_request r WHERE NOT EXISTS (SELECT FROM {schema}.waiter w WHERE w.id = r.id)
+    ));
+    DELETE FROM {schema}.lease_request WHERE ctid = ANY (ARRAY (
+        SELECT r.ctid FROM {schema}.lease_request r WHERE (SELECT w.id FROM {schema}.waiter w WHERE w.id = r.id) IS NULL
             LIMIT 1000 FOR UPDATE SKIP LOCKED
-    );
-    DELETE FROM {schema}.lease_slot_request WHERE id IN (
-        SELECT s.id FROM {schema}.lease_slot_request s WHERE NOT EXISTS (SELECT FROM {schema}.waiter w WHERE w.id = s.id)
+    ));
+    DELETE FROM {schema}.lease_slot_request WHERE ctid = ANY (ARRAY (
+        SELECT s.ctid FROM {schema}.lease_slot_request s WHERE (SELECT w.id FROM {schema}.waiter w WHERE w.id = s.id) IS NULL
             LIMIT 1000 FOR UPDATE SKIP LOCKED
-    );
+    ));
     WITH swept AS (
-        DELETE FROM {schema}.lease WHERE (key, space) IN (
-            SELECT l.key, l.space FROM {schema}.lease l WHERE l.expires < clock_timestamp() - interval '1 hour'
+        DELETE FROM {schema}.lease WHERE ctid = ANY (ARRAY (
+            SELECT l.ctid FROM {schema}.lease l WHERE l.expires < clock_timestamp() - interval '1 hour'
                 LIMIT 1000 FOR UPDATE SKIP LOCKED
-        ) RETURNING key, space
+        )) RETURNING key, space
     ), swept_values AS (
-        DELETE FROM {schema}.lease_value v USING swept s WHERE v.key = s.key AND v.space = s.space
+        DELETE FROM {schema}.lease_value WHERE ctid = ANY (ARRAY (
+            SELECT (SELECT v.ctid FROM {schema}.lease_value v WHERE v.key = s.key AND v.space = s.space) FROM swept s))
     )
     SELECT count(*) INTO deleted FROM swept;
     RETURN deleted = 1000;

@@ -23,6 +23,9 @@ DECLARE
     found_intact boolean;
     added record;
     granted record;
+    pending record;
+    users_timeout text := current_setting('lock_timeout');
+    deadline timestamptz;
 BEGIN
     PERFORM pg_advisory_xact_lock(hashtext('leasehold.migrate'));
     SELECT n.oid INTO schema_id FROM pg_namespace n WHERE n.nspname = '{channel}';
@@ -107,6 +110,21 @@ BEGIN
         LOOP
             EXECUTE format('GRANT %s ON %s TO %s', granted.privilege_type, added.name, granted.grantee);
         END LOOP;
+    END LOOP;
+
+    -- 6. Revision 8 left the reruns of SERIALIZABLE transactions to the workers. Apply them, without waiting for an open
+    -- push or outlasting the statement's timeout. The workers apply any that remain.
+    deadline := least(
+        clock_timestamp() + interval '30 s',
+        statement_timestamp() + nullif(current_setting('statement_timeout')::interval, '0') / 2);
+    FOR pending IN SELECT f.space, f.key FROM {schema}.follow_up f LOOP
+        EXIT WHEN clock_timestamp() > deadline;
+        BEGIN
+            PERFORM set_config('lock_timeout', '1ms', true);
+            PERFORM {schema}.promote(pending.space, pending.key);
+            PERFORM set_config('lock_timeout', users_timeout, true);
+        EXCEPTION WHEN lock_not_available OR serialization_failure THEN
+        END;
     END LOOP;
 END
 $migration$;

@@ -38,7 +38,7 @@ END IF;
 -- Revokes the live lease on a key, and returns whether there was one. It does not wait for the lease to end: that happens
 -- when its holder releases it or its promise runs out.
 CREATE OR REPLACE FUNCTION {schema}.revoke_lease(key text, name_space text DEFAULT '', grace interval DEFAULT '0')
-RETURNS boolean LANGUAGE plpgsql SET enable_seqscan = off AS $leasehold$
+RETURNS boolean LANGUAGE plpgsql {by_index} AS $leasehold$
 DECLARE
     live {schema}.lease;
 BEGIN

@@ -197,7 +197,7 @@ DECLARE
     is_first boolean := true;
 BEGIN
     FOR following IN
-        SELECT w.id, EXISTS (SELECT FROM {schema}.lease_slot_request s WHERE s.id = w.id) AS wants_slot
+        SELECT w.id, (SELECT s.id FROM {schema}.lease_slot_request s WHERE s.id = w.id) IS NOT NULL AS wants_slot
             FROM {schema}.waiter w WHERE w.key = of_gate AND w.space = of_space AND w.expires > clock_timestamp()
             ORDER BY w.place LIMIT most
     LOOP

@@ -1,5 +1,5 @@
 -- Job queues: the tables, and the functions that add, list and remove items. Users call these in their own transactions,
--- so they follow the rules for SERIALIZABLE that `guard` explains.
+-- so they follow the rules for SERIALIZABLE that `guard` explains. `planner.rs` explains the form of the lookups.
 
 -- One row for each item of a queue. All that decides who works on it is in this row.
 --
@@ -10,7 +10,8 @@
 --   lost       | its id   | over: it is as good as ready, or is buried if that was its last attempt, unless it `is_batched`
 --   buried     | NULL     | infinity
 --
--- A renewal skips a locked row, so only its worker may lock the row of a claimed item.
+-- A renewal skips a locked row, so only its worker may keep the row of a claimed item locked. The upserts of `rerun` and
+-- `unbury` lock it for a moment, and roll that back within the call.
 CREATE TABLE IF NOT EXISTS {schema}.item (
     key text COLLATE "C" NOT NULL,
     space text COLLATE "C" NOT NULL,
@@ -85,10 +86,10 @@ $leasehold$;
 CREATE OR REPLACE FUNCTION {schema}.wake(of_space text) RETURNS void LANGUAGE plpgsql AS $leasehold$
 DECLARE
     of_id uuid;
+    ends timestamptz;
 BEGIN
-    SELECT w.id INTO of_id FROM {schema}.idle w WHERE w.space = of_space AND w.expires > clock_timestamp()
-        ORDER BY w.expires DESC LIMIT 1;
-    IF FOUND THEN
+    SELECT w.id, w.expires INTO of_id, ends FROM {schema}.idle w WHERE w.space = of_space ORDER BY w.expires DESC LIMIT 1;
+    IF ends > clock_timestamp() THEN
         PERFORM pg_notify('{channel}', of_id::text);
     END IF;
 END
@@ -151,7 +152,7 @@ $leasehold$;
 CREATE OR REPLACE FUNCTION {schema}.push(
     queue text, new_key text, new_item text,
     delay interval DEFAULT '0', priority int DEFAULT 0, max_attempts int DEFAULT 5
-) RETURNS boolean LANGUAGE plpgsql SET enable_seqscan = off AS $leasehold$
+) RETURNS boolean LANGUAGE plpgsql {by_index} AS $leasehold$
 BEGIN
     PERFORM {schema}.check_push(queue, new_key, new_item, delay), {schema}.durable();
     INSERT INTO {schema}.item (key, space, item, priority, due, max_attempts)
@@ -168,17 +169,18 @@ $leasehold$;
 
 -- Replaces an item with its follow-up, unless the item is claimed or either row is locked.
 CREATE OR REPLACE FUNCTION {schema}.promote(queue text, of_key text) RETURNS void
-LANGUAGE plpgsql SET enable_seqscan = off AS $leasehold$
+LANGUAGE plpgsql {by_index} AS $leasehold$
 DECLARE
     later {schema}.follow_up;
+    place tid;
 BEGIN
     SELECT f.* INTO later FROM {schema}.follow_up f WHERE f.space = queue AND f.key = of_key FOR UPDATE SKIP LOCKED;
     IF NOT FOUND THEN
         RETURN;
     END IF;
-    PERFORM FROM {schema}.item i
-        WHERE i.key = of_key AND i.space = queue AND (i.claim IS NULL OR i.due <= clock_timestamp())
-        FOR UPDATE SKIP LOCKED;
+    SELECT i.ctid INTO place FROM {schema}.item i
+        WHERE i.key = ANY (ARRAY[of_key]) AND i.space = queue AND (i.claim IS NULL OR i.due <= clock_timestamp())
+        ORDER BY i.key FOR UPDATE SKIP LOCKED;
     IF FOUND THEN
         UPDATE {schema}.item i SET
             item = later.item, priority = later.priority, max_attempts = later.max_attempts,
@@ -186,13 +188,13 @@ BEGIN
             -- A ready item keeps its place, or frequent updates would starve it.
             due = CASE WHEN i.priority = later.priority AND later.due <= clock_timestamp()
                 THEN least(i.due, later.due) ELSE later.due END
-            WHERE i.key = of_key AND i.space = queue;
+            WHERE i.ctid = place;
     ELSE
         -- ON CONFLICT alone would wait for a transaction that is finishing the item.
         INSERT INTO {schema}.item (key, space, item, priority, due, max_attempts)
-            SELECT of_key, queue, later.item, later.priority, later.due, later.max_attempts
-                WHERE NOT EXISTS (SELECT FROM {schema}.item i WHERE i.key = of_key AND i.space = queue)
-            ON CONFLICT DO NOTHING;
+            SELECT of_key, queue, later.item, later.priority, later.due, later.max_attempts WHERE (
+                SELECT i.key FROM {schema}.item i WHERE i.key = ANY (ARRAY[of_key]) AND i.space = queue ORDER BY i.key
+            ) IS NULL ON CONFLICT DO NOTHING;
     END IF;
     IF FOUND THEN
         DELETE FROM {schema}.follow_up f WHERE f.space = queue AND f.key = of_key;
@@ -205,52 +207,104 @@ $leasehold$;
 CREATE OR REPLACE FUNCTION {schema}.rerun(
     queue text, new_key text, new_item text,
     delay interval DEFAULT '0', priority int DEFAULT 0, max_attempts int DEFAULT 5
-) RETURNS boolean LANGUAGE plpgsql AS $leasehold$
+) RETURNS boolean LANGUAGE plpgsql {by_index} AS $leasehold$
+DECLARE
+    follow_up_place tid;
+    item_place tid;
+    users_timeout text;
 BEGIN
     PERFORM {schema}.check_push(queue, new_key, new_item, delay), {schema}.durable();
-    INSERT INTO {schema}.follow_up (space, key, item, priority, due, max_attempts)
+    INSERT INTO {schema}.follow_up AS f (space, key, item, priority, due, max_attempts)
         VALUES (queue, new_key, new_item, rerun.priority, clock_timestamp() + delay, rerun.max_attempts)
         ON CONFLICT (space, key) DO UPDATE SET
-            item = excluded.item, priority = excluded.priority, due = excluded.due, max_attempts = excluded.max_attempts;
-    IF current_setting('transaction_isolation') = 'serializable' THEN
-        -- `promote` reads the index pages that other pushes insert into. The next reader of the queue calls it instead.
-        PERFORM {schema}.wake(queue);
-    ELSE
-        PERFORM {schema}.promote(queue, new_key);
+            item = excluded.item, priority = excluded.priority, due = excluded.due, max_attempts = excluded.max_attempts
+        RETURNING f.ctid INTO follow_up_place;
+    IF current_setting('transaction_isolation') = 'serializable'
+        AND current_setting('leasehold.has_waited', true) IS DISTINCT FROM 'on'
+    THEN
+        -- `promote` reads the index pages that other reruns insert into, so they would abort each other. This block has
+        -- the same effect through an upsert, which finds the row without a predicate lock.
+        BEGIN
+            -- 1. Replace the item. An upsert cannot skip a locked row, so it waits only as long as a worker's statement takes.
+            users_timeout := current_setting('lock_timeout');
+            PERFORM set_config('lock_timeout', '10ms', true);
+            INSERT INTO {schema}.item AS i (key, space, item, priority, due, max_attempts)
+                VALUES (new_key, queue, new_item, rerun.priority, clock_timestamp() + delay, rerun.max_attempts)
+                ON CONFLICT (key, space) DO UPDATE SET
+                    item = excluded.item, priority = excluded.priority, max_attempts = excluded.max_attempts,
+                    attempts = 0, last_error = NULL, claim = NULL,
+                    due = CASE WHEN i.priority = excluded.priority AND excluded.due <= clock_timestamp()
+                        THEN least(i.due, excluded.due) ELSE excluded.due END
+                    WHERE i.claim IS NULL OR i.due <= clock_timestamp()
+                RETURNING i.ctid INTO item_place;
+            PERFORM set_config('lock_timeout', users_timeout, true);
+            -- 2. Only this lock conflicts with `guard`, whose transaction can outlast its claim.
+            PERFORM FROM {schema}.item i WHERE i.ctid = item_place FOR UPDATE SKIP LOCKED;
+            IF NOT FOUND THEN
+                RAISE SQLSTATE 'LH000';
+            END IF;
+            -- 3. The follow-up has taken effect.
+            DELETE FROM {schema}.follow_up f WHERE f.ctid = follow_up_place;
+            PERFORM {schema}.wake(queue);
+            RETURN true;
+        EXCEPTION
+            WHEN SQLSTATE 'LH000' THEN
+                -- The item is claimed or guarded, so the follow-up stays. The rollback has unlocked the row for its worker.
+                RETURN true;
+            WHEN lock_not_available OR deadlock_detected THEN
+                -- `promote` skips a locked row, and waits for an open push. Later calls of this transaction go there at
+                -- once, so that the timeouts do not add up.
+                PERFORM set_config('leasehold.has_waited', 'on', true);
+            WHEN serialization_failure THEN
+                -- The row is newer than the snapshot. `promote` fails unless the snapshot shows a claim, which may have ended.
+                PERFORM {schema}.wake(queue);
+        END;
     END IF;
+    PERFORM {schema}.promote(queue, new_key);
     RETURN true;
 END
 $leasehold$;
 
 -- Applies the refunds and promotes the follow-ups whose claims have ended. There is at most one follow-up for each claim.
 CREATE OR REPLACE FUNCTION {schema}.settle(queue text) RETURNS void
-LANGUAGE plpgsql SET lock_timeout = '10ms' AS $leasehold$
+LANGUAGE plpgsql {by_index} SET lock_timeout = '10ms' AS $leasehold$
 DECLARE
     owed record;
-    of_key text;
+    place tid;
+    later record;
+    timeouts int := 0;
 BEGIN
     FOR owed IN
         SELECT r.token, r.claim, r.key FROM {schema}.pending_refund r WHERE r.space = queue AND (
             SELECT i.token = r.token AND i.claim IS NOT NULL AND i.due > clock_timestamp() FROM {schema}.item i
-                WHERE i.key = r.key AND i.space = r.space
+                WHERE i.key = ANY (ARRAY[r.key]) AND i.space = r.space ORDER BY i.key
         ) IS NOT TRUE LIMIT 1000 FOR UPDATE SKIP LOCKED
     LOOP
+        SELECT i.ctid INTO place FROM {schema}.item i
+            WHERE i.key = ANY (ARRAY[owed.key]) AND i.space = queue AND i.token = owed.token AND i.attempts > 0 ORDER BY i.key;
+        IF FOUND THEN
+            UPDATE {schema}.item i SET attempts = i.attempts - 1
+                WHERE i.ctid = (SELECT o.ctid FROM {schema}.item o WHERE o.ctid = place FOR NO KEY UPDATE SKIP LOCKED);
+            -- The row is locked or has just changed, so the refund is still owed.
+            CONTINUE WHEN NOT FOUND;
+        END IF;
         DELETE FROM {schema}.pending_refund r WHERE r.space = queue AND r.token = owed.token AND r.claim = owed.claim;
-        UPDATE {schema}.item i SET attempts = i.attempts - 1 WHERE i.ctid = (
-            SELECT o.ctid FROM {schema}.item o
-                WHERE o.key = owed.key AND o.space = queue AND o.token = owed.token AND o.attempts > 0
-                FOR NO KEY UPDATE SKIP LOCKED);
     END LOOP;
-    FOR of_key IN
-        SELECT f.key FROM {schema}.follow_up f WHERE f.space = queue AND (
-            SELECT i.claim IS NOT NULL AND i.due > clock_timestamp() FROM {schema}.item i
-                WHERE i.key = f.key AND i.space = f.space
-        ) IS NOT TRUE LIMIT 1000
+    FOR later IN
+        SELECT c.key, c.is_claimed IS NOT NULL AS has_item FROM (
+            SELECT f.key, (
+                SELECT i.claim IS NOT NULL AND i.due > clock_timestamp() FROM {schema}.item i
+                    WHERE i.key = ANY (ARRAY[f.key]) AND i.space = f.space ORDER BY i.key
+            ) AS is_claimed FROM {schema}.follow_up f WHERE f.space = queue OFFSET 0
+        ) c WHERE c.is_claimed IS NOT TRUE LIMIT 1000
     LOOP
+        -- Only an insertion can wait. The statement also carries renewals, so the waits must not add up.
+        CONTINUE WHEN timeouts >= 10 AND NOT later.has_item;
         BEGIN
-            PERFORM {schema}.promote(queue, of_key);
+            PERFORM {schema}.promote(queue, later.key);
         EXCEPTION WHEN lock_not_available THEN
             -- An open transaction has pushed the same key. It must not hold up the whole queue.
+            timeouts := timeouts + 1;
         END;
     END LOOP;
 END
@@ -258,7 +312,7 @@ $leasehold$;
 
 -- Finishes the item of a claim in a transaction of the user: if that is rolled back, the claim is as it was.
 CREATE OR REPLACE FUNCTION {schema}.finish(of_key text, of_token bigint) RETURNS void
-LANGUAGE plpgsql SET enable_seqscan = off AS $leasehold$
+LANGUAGE plpgsql {by_index} AS $leasehold$
 DECLARE
     of_claim uuid := nullif(current_setting('leasehold.claim', true), '');
     place tid;
@@ -276,11 +330,18 @@ BEGIN
         END;
     END IF;
     PERFORM {schema}.guard(of_key, of_token), {schema}.durable();
-    IF place IS NULL THEN
-        DELETE FROM {schema}.item i WHERE i.key = of_key AND i.token = of_token;
-    ELSE
+    IF place IS NOT NULL THEN
         DELETE FROM {schema}.item i WHERE i.ctid = place;
+        RETURN;
     END IF;
+    -- The key alone leads to its items in all queues.
+    IF of_claim IS NOT NULL THEN
+        DELETE FROM {schema}.item i WHERE i.claim = of_claim AND (i.key = of_key AND i.token = of_token) IS TRUE;
+        IF FOUND THEN
+            RETURN;
+        END IF;
+    END IF;
+    DELETE FROM {schema}.item i WHERE i.key = of_key AND i.token = of_token;
 END
 $leasehold$;
 
@@ -300,7 +361,7 @@ CREATE OR REPLACE FUNCTION {schema}.process_bound(claim uuid, fill text) RETURNS
 --
 -- It runs as the owner, so that a role which may only read `queue_depths` can call it.
 CREATE OR REPLACE FUNCTION {schema}.is_batched(claim uuid) RETURNS boolean
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $leasehold$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp {by_index} AS $leasehold$
 DECLARE
     id ALIAS FOR claim;
     low uuid := {schema}.process_bound(id, '0');
@@ -315,7 +376,7 @@ BEGIN
     SELECT i.due + 2 ^ least(get_byte(uuid_send(id), 0) - 128, 45) * interval '1 millisecond' INTO outlived
         FROM {schema}.item i WHERE i.claim = id AND i.due <= clock_timestamp();
     RETURN FOUND AND (
-        EXISTS (SELECT FROM {schema}.item i WHERE i.claim BETWEEN low AND high AND i.claim <> id AND i.due < outlived)
+        EXISTS (SELECT FROM {schema}.item i WHERE i.claim BETWEEN low AND high AND (i.claim <> id AND i.due < outlived) IS TRUE)
         OR EXISTS (SELECT FROM {schema}.lapsed_claim l WHERE l.claim BETWEEN low AND high AND l.claim <> id));
 END
 $leasehold$;
@@ -326,7 +387,10 @@ CREATE OR REPLACE FUNCTION {schema}.bury_lost(of_space text) RETURNS void LANGUA
     WITH lapsed AS (
         SELECT i.ctid AS place, i.claim, i.key, i.attempts, i.token FROM {schema}.item i
             WHERE i.claim IS NOT NULL AND i.space = of_space AND i.due <= clock_timestamp()
-                AND CASE WHEN i.attempts >= i.max_attempts THEN NOT {schema}.is_batched(i.claim) END
+                AND CASE WHEN i.attempts >= i.max_attempts THEN NOT {schema}.is_batched(i.claim) AND (
+                    -- `settle` may have skipped its refund.
+                    SELECT r.claim FROM {schema}.pending_refund r WHERE r.space = i.space AND r.token = i.token LIMIT 1
+                ) IS NULL END
             FOR UPDATE SKIP LOCKED
     ), noted AS (
         INSERT INTO {schema}.lapsed_claim SELECT l.claim, of_space, l.key, l.attempts, l.token FROM lapsed l
@@ -385,39 +449,42 @@ $leasehold$;
 
 -- Removes an item that no worker has, and returns it.
 CREATE OR REPLACE FUNCTION {schema}.remove(queue text, of_key text) RETURNS text
-LANGUAGE plpgsql SET enable_seqscan = off AS $leasehold$
+LANGUAGE plpgsql {by_index} AS $leasehold$
 DECLARE
+    place tid;
     removed text;
 BEGIN
     PERFORM {schema}.durable(), {schema}.promote(queue, of_key);
-    -- Only the primary key can serve a comparison of rows. With `space = queue`, the planner may scan the whole queue.
-    DELETE FROM {schema}.item i WHERE i.ctid = (
-        SELECT o.ctid FROM {schema}.item o WHERE o.key = of_key AND (o.key, o.space) BETWEEN (of_key, queue) AND (of_key, queue)
-            AND (o.claim IS NULL OR o.due <= clock_timestamp()) FOR UPDATE SKIP LOCKED
-    ) RETURNING i.item INTO removed;
+    SELECT i.ctid INTO place FROM {schema}.item i
+        WHERE i.key = ANY (ARRAY[of_key]) AND i.space = queue AND (i.claim IS NULL OR i.due <= clock_timestamp())
+        ORDER BY i.key FOR UPDATE SKIP LOCKED;
     IF NOT FOUND THEN
-        -- Wait for the lock. If a claim has it, DELETE would leave the claimed row locked, so this block is rolled back.
+        -- Wait for the lock. If a claim has it, the claimed row would stay locked, so this block is rolled back.
         BEGIN
-            DELETE FROM {schema}.item i WHERE i.key = of_key AND (i.key, i.space) BETWEEN (of_key, queue) AND (of_key, queue)
-                AND (i.claim IS NULL OR i.due <= clock_timestamp()) RETURNING i.item INTO STRICT removed;
+            SELECT i.ctid INTO STRICT place FROM {schema}.item i
+                WHERE i.key = ANY (ARRAY[of_key]) AND i.space = queue AND (i.claim IS NULL OR i.due <= clock_timestamp())
+                ORDER BY i.key FOR UPDATE;
         EXCEPTION WHEN no_data_found THEN
+            RETURN NULL;
         END;
     END IF;
+    DELETE FROM {schema}.item i WHERE i.ctid = place RETURNING i.item INTO removed;
     RETURN {schema}.readable(removed);
 END
 $leasehold$;
 
 -- Makes a buried item ready again, with all its attempts. Returns whether there was one.
 CREATE OR REPLACE FUNCTION {schema}.unbury(queue text, of_key text) RETURNS boolean
-LANGUAGE plpgsql AS $leasehold$
+LANGUAGE plpgsql {by_index} AS $leasehold$
 DECLARE
     is_ready boolean;
+    place tid;
 BEGIN
     PERFORM {schema}.durable();
+    PERFORM {schema}.promote(queue, of_key);
     IF current_setting('transaction_isolation') = 'serializable' THEN
         -- An UPDATE would read the index page that it writes, as other calls do. An upsert finds the row without a
         -- predicate lock. It is rolled back unless it has found a buried item.
-        PERFORM {schema}.promote(queue, of_key);
         BEGIN
             INSERT INTO {schema}.item AS i (key, space, item, priority, due, max_attempts)
                 VALUES (of_key, queue, '', 0, 'infinity', 0)
@@ -430,12 +497,26 @@ BEGIN
         END;
     END IF;
     IF is_ready IS NOT TRUE THEN
-        PERFORM {schema}.bury_lost(queue);
-        UPDATE {schema}.item i SET due = clock_timestamp(), attempts = 0
-            WHERE i.key = of_key AND i.space = queue AND i.due = 'infinity';
-        IF NOT FOUND THEN
-            RETURN false;
+        -- An item that was lost in its last attempt is buried, even if `bury_lost` has not marked it yet.
+        SELECT i.ctid INTO place FROM {schema}.item i
+            WHERE i.key = ANY (ARRAY[of_key]) AND i.space = queue AND CASE
+                WHEN i.claim IS NOT NULL AND i.due <= clock_timestamp() AND i.attempts - i.max_attempts >= (
+                    SELECT count(*) FROM {schema}.pending_refund r WHERE r.space = i.space AND r.token = i.token
+                ) THEN NOT {schema}.is_batched(i.claim)
+            END ORDER BY i.key FOR UPDATE SKIP LOCKED;
+        IF FOUND THEN
+            INSERT INTO {schema}.lapsed_claim SELECT i.claim, i.space, i.key, i.attempts, i.token FROM {schema}.item i
+                WHERE i.ctid = place ON CONFLICT DO NOTHING;
+        ELSE
+            SELECT i.ctid INTO place FROM {schema}.item i
+                WHERE i.key = ANY (ARRAY[of_key]) AND i.space = queue AND i.due = 'infinity' ORDER BY i.key FOR NO KEY UPDATE;
+            IF NOT FOUND THEN
+                RETURN false;
+            END IF;
         END IF;
+        UPDATE {schema}.item i SET due = clock_timestamp(), attempts = 0, claim = NULL,
+            last_error = CASE WHEN i.claim IS NULL THEN i.last_error ELSE {schema}.lost(i.holder) END
+            WHERE i.ctid = place;
     END IF;
     PERFORM {schema}.wake(queue);
     RETURN true;

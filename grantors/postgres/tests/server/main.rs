@@ -30,7 +30,10 @@ mod proxy;
 mod psql;
 #[cfg(feature = "serde")]
 mod queue;
+mod reads;
+mod reruns;
 mod rolling;
+mod session;
 mod sharing;
 mod slow;
 #[cfg(target_os = "linux")]

@@ -1,13 +1,9 @@
 //! No other client keeps a holder from renewing, however long its transaction stays open.
 
-use leasehold_postgres::tokio_postgres::{Client, SimpleQueryMessage};
-
-use crate::support::{client, server, until};
-
-const HOLDER: u32 = 1;
-const WAITER: u32 = 2;
-const STRANGER: u32 = 3;
-const NEXT_WAITER: u32 = 4;
+use crate::session::{
+    HOLDER, ISOLATION_LEVELS, NEXT_WAITER, STRANGER, Session, WAITER, lease_message_kinds,
+};
+use crate::support::until;
 
 /// A kind of held lease.
 struct Held {
@@ -106,74 +102,6 @@ const JOB_MESSAGES: &[&str] = &[
     "exchange_claims('', 0, 1000000, '{renew}', ARRAY[id({stranger})], '{bob}', '{t}', '{0}', '{NULL}')",
 ];
 
-/// Functions that send one message each, as a client of their own, with a promise of an hour. Requests carry a value.
-const SENDERS: &str = "
-    CREATE FUNCTION id(number int) RETURNS text LANGUAGE sql AS $$ SELECT lpad(number::text, 12, '0') || repeat('0', 20) $$;
-    CREATE FUNCTION send(
-        kind text, key text, sender int, name text = 'bob', queues boolean = false, takes_over boolean = false,
-        token bigint = NULL, grace interval = NULL
-    ) RETURNS TABLE (answer text, token bigint, rest_us bigint) LANGUAGE sql AS $$
-        SELECT answer, found_token, rest_us FROM exchange_values(
-            '', sender, 3600000000, 0, ARRAY[kind], ARRAY[key], ARRAY[id(sender)], ARRAY[name], ARRAY[queues],
-            ARRAY[takes_over], ARRAY[token], ARRAY[(extract(epoch FROM grace) * 1000000)::bigint], '{1}', '{value}') $$;
-    CREATE FUNCTION take(sender int, size int = 1, unanswered int = NULL) RETURNS bigint LANGUAGE sql AS $$
-        SELECT max(new_token) FROM exchange_items(
-            '', sender, 3600000000, '{}', '{}', '{}', '{}', '{bob}', ARRAY[size], left(id(sender), 22),
-            left(id(unanswered), 22), 1000, true, false, true) $$;
-    CREATE FUNCTION report(kind text, sender int) RETURNS text LANGUAGE sql AS $$
-        SELECT coalesce(max(answer), 'applied') FROM exchange_items(
-            '', sender, 3600000000, ARRAY[left(id(sender), 22) || '0001000000'], ARRAY[kind], '{0}', '{NULL}', '{}', '{}',
-            left(id(sender), 22), NULL, 1000, false, false, false) $$;";
-
-/// A session in a database of its own.
-struct Session(Client);
-
-impl Session {
-    async fn open<const N: usize>(database: &str) -> [Self; N] {
-        let url = server().database(database, "").await;
-        let mut sessions = Vec::new();
-        for _ in 0..N {
-            let session = Self(client(&url).await);
-            session.run("SET search_path = leasehold; SET lock_timeout = '60 s'").await;
-            sessions.push(session);
-        }
-        sessions[0].run(&leasehold_postgres::sql("leasehold")).await;
-        sessions[0].run(SENDERS).await;
-        sessions.try_into().unwrap_or_else(|_| unreachable!())
-    }
-
-    async fn run(&self, sql: &str) {
-        self.0.batch_execute(sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}"));
-    }
-
-    /// Returns the first value of a query as text, which is empty for NULL.
-    async fn get(&self, query: &str) -> String {
-        let messages = self.0.simple_query(query).await;
-        let messages = messages.unwrap_or_else(|error| panic!("{query}: {error:?}"));
-        let value = messages.iter().find_map(|message| match message {
-            SimpleQueryMessage::Row(row) => row.get(0),
-            _ => None,
-        });
-        value.unwrap_or_default().into()
-    }
-
-    /// Returns the response to a message for `send`.
-    async fn send(&self, kind: &str, key: &str, sender: u32) -> String {
-        let slots = "CASE WHEN key LIKE 'shared/%' THEN 64 END";
-        self.get(&format!(
-            "SELECT answer FROM (VALUES ('{key}')) v (key), send('{kind}', key, {sender}, queues => true, token => {slots})"
-        ))
-        .await
-    }
-
-    /// Has `STRANGER` claim a job and lapse, and `HOLDER` claim it again. Returns the token.
-    async fn reclaim(&self, max_attempts: u32) -> String {
-        self.run(&format!("SELECT push('', 'k', '', max_attempts => {max_attempts})")).await;
-        self.run(&format!("SELECT take({STRANGER}); UPDATE item SET due = now()")).await;
-        self.get(&format!("SELECT take({HOLDER})")).await
-    }
-}
-
 fn with_senders(message: &str) -> String {
     message.replace("{waiter}", &WAITER.to_string()).replace("{stranger}", &STRANGER.to_string())
 }
@@ -232,12 +160,7 @@ async fn a_claim_is_renewed_beside_any_open_message_of_another_client() {
 
 #[test]
 fn every_kind_of_message_has_a_row() {
-    let (_, exchange) = include_str!("../../src/sql/leases.sql").split_once("CASE m.kind").unwrap();
-    let branches = exchange.lines().filter_map(|line| line.trim().strip_prefix("WHEN "));
-    let kinds: Vec<_> =
-        branches.flat_map(|line| line.trim_end_matches(" THEN").split(", ")).collect();
-    assert!(kinds.len() >= 10, "{kinds:?}");
-    for kind in kinds {
+    for kind in lease_message_kinds() {
         let has_row = LEASE_MESSAGES.iter().any(|row| row.starts_with(&format!("send({kind},")));
         assert!(has_row, "add {kind} to `LEASE_MESSAGES`");
     }
@@ -357,4 +280,49 @@ async fn a_refund_for_a_job_that_another_worker_has_counts_when_that_claim_ends(
     session.reclaim(2).await;
     session.run(&format!("SELECT report('refund', {STRANGER}), report('finish', {HOLDER})")).await;
     assert_eq!(session.get("SELECT count(*) FROM pending_refund").await, "0");
+}
+
+#[tokio::test]
+async fn a_refund_stays_pending_while_its_job_is_locked() {
+    let [session, holder] = Session::open("refunding_locked").await;
+    let token = session.reclaim(2).await;
+    session.run(&format!("SELECT report('refund', {STRANGER})")).await;
+    // The claim lapses while its worker's transaction is open.
+    holder.run(&format!("BEGIN; SELECT guard('k', {token})")).await;
+    session.run("UPDATE item SET due = now()").await;
+    holder.run("DELETE FROM item").await;
+    assert_eq!(session.get(&format!("SELECT take({WAITER})")).await, "");
+    holder.run("ROLLBACK").await;
+    assert_ne!(session.get(&format!("SELECT take({WAITER})")).await, "");
+    assert_eq!(session.get("SELECT attempts FROM item").await, "2");
+}
+
+#[tokio::test]
+async fn a_lost_job_is_not_buried_while_its_refund_is_locked() {
+    let [session, other] = Session::open("refunding_skipped").await;
+    session.reclaim(2).await;
+    session.run(&format!("SELECT report('refund', {STRANGER}); UPDATE item SET due = now()")).await;
+    other.run("BEGIN; SELECT FROM pending_refund FOR UPDATE").await;
+    assert_eq!(session.get("SELECT unbury('', 'k')").await, "f");
+    assert_eq!(session.get("SELECT buried FROM figures('')").await, "0");
+    assert_eq!(session.get(&format!("SELECT take({WAITER})")).await, "");
+    other.run("ROLLBACK").await;
+    assert_ne!(session.get(&format!("SELECT take({WAITER})")).await, "");
+    assert_eq!(session.get("SELECT attempts FROM item").await, "2");
+}
+
+#[tokio::test]
+async fn a_lost_job_can_be_unburied_before_any_worker_has_buried_it() {
+    let [session] = Session::open("unburying").await;
+    for level in ISOLATION_LEVELS {
+        session.run("TRUNCATE item, lapsed_claim").await;
+        session.run(&format!("SELECT push('', 'k', '', max_attempts => 1), take({HOLDER})")).await;
+        let unbury = format!("BEGIN ISOLATION LEVEL {level}; SELECT unbury('', 'k'); COMMIT");
+        assert_eq!(session.get(&unbury).await, "f");
+        session.run("UPDATE item SET due = now()").await;
+        assert_eq!(session.get(&unbury).await, "t");
+        let state = "SELECT attempts = 0 AND claim IS NULL AND due <= now() AND last_error = lost('bob') FROM item";
+        assert_eq!(session.get(state).await, "t");
+        assert_eq!(session.get("SELECT count(*) FROM lapsed_claim").await, "1");
+    }
 }

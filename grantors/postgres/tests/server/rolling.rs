@@ -20,8 +20,10 @@ const SCHEMA_4: &str = "d84cfbe";
 const REVISION_5: &str = "dae512f";
 /// The last commit with revision 6.
 const REVISION_6: &str = "86be84c";
-/// The latest release, which has revision 7.
-const LATEST: &str = "5bfd802a";
+/// The last release with revision 7.
+const REVISION_7: &str = "5bfd802a";
+/// The latest release, which has revision 8.
+const LATEST: &str = "edd66acf";
 const OK: &str = "Ok(())";
 
 /// The privileges that the README lists, in a database that grants nothing to PUBLIC.
@@ -179,10 +181,12 @@ async fn a_new_client_that_may_not_migrate_works_on_schema_4() {
     jobs.worker("new", LONG).next().await.unwrap().finish().await.unwrap();
 }
 
-/// Returns the scripts of revision 5 or 6, from its last commit.
+/// Returns the scripts of a revision from 5 to 7, from its last commit.
 fn scripts(release: &str, revision: &str) -> String {
-    let scripts =
-        "tokens leases listing guard queue claims claims_v4 maintenance operators version";
+    let pools = if release == REVISION_7 { "pools " } else { "" };
+    let scripts = format!(
+        "tokens leases {pools}listing guard queue claims claims_v4 maintenance operators version"
+    );
     let paths =
         scripts.split(' ').map(|name| format!("{release}:grantors/postgres/src/sql/{name}.sql"));
     let output = Command::new("git")
@@ -239,7 +243,7 @@ async fn a_client_of_revision_5_keeps_its_leases_and_jobs_while_another_migrates
     connect(&owner).migrate().await.unwrap();
     admin.batch_execute("COMMIT").await.unwrap();
     let revision = admin.query_one("SELECT leasehold.revision()::text", &[]).await.unwrap();
-    assert_eq!(revision.get::<_, &str>(0), "(8,4,t)");
+    assert_eq!(revision.get::<_, &str>(0), "(9,4,t)");
     assert_eq!(leases.list("").await.unwrap()[0].token, lease.token());
     claimed.finish().await.unwrap();
     let batch = worker.next_batch(2).await.unwrap();
@@ -303,7 +307,7 @@ async fn this_client_works_on_revision_7_and_a_migration_keeps_its_leases_waiter
     let role = format!(
         "ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC; CREATE ROLE seventh LOGIN PASSWORD '{PASSWORD}';"
     );
-    let sql = String::from_utf8(old_client(LATEST).output().unwrap().stdout).unwrap();
+    let sql = format!("CREATE SCHEMA leasehold; DO $$ BEGIN {} END $$;", scripts(REVISION_7, "7"));
     admin.batch_execute(&(role + &sql + &GRANTS.replace("app", "seventh"))).await.unwrap();
     let app = owner.replace("//postgres:", "//seventh:");
     let open = || connect(&app).timing(leasehold::grantor::Timing::new(LONG).unwrap());
@@ -338,7 +342,7 @@ async fn this_client_works_on_revision_7_and_a_migration_keeps_its_leases_waiter
     }
     // It does not wait for the open transaction.
     connect(&owner).migrate().await.unwrap();
-    until(&admin, "SELECT FROM leasehold.revision() WHERE revision = 8").await;
+    until(&admin, "SELECT FROM leasehold.revision() WHERE revision = 9").await;
     guard(&transaction, &lease).await.unwrap();
     transaction.commit().await.unwrap();
     let token = lease.token();
@@ -346,6 +350,57 @@ async fn this_client_works_on_revision_7_and_a_migration_keeps_its_leases_waiter
     assert!(waiter.await.unwrap().unwrap().token() > token);
     claimed.finish().await.unwrap();
     assert_eq!(worker.next_batch(2).await.unwrap()[0].key(), "ready");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn this_client_works_on_revision_8_and_a_migration_applies_its_deferred_reruns() {
+    let url = server().database("eighth", "").await;
+    let admin = client(&url).await;
+    let sql = String::from_utf8(old_client(LATEST).output().unwrap().stdout).unwrap();
+    admin.batch_execute(&(sql + "SET search_path = leasehold")).await.unwrap();
+    let open = || connect(&url).timing(leasehold::grantor::Timing::new(LONG).unwrap());
+    let leases = open().await.unwrap();
+    let jobs = open().claims().await.unwrap();
+    let worker = jobs.worker("ann", LONG);
+    jobs.push("claimed", "old").await.unwrap();
+    let claimed = worker.next().await.unwrap();
+    let lease = leases.holder("ann", LONG).acquire("kept").await.unwrap();
+    let waiter = tokio::spawn(leases.holder("bob", LONG).acquire("kept"));
+    until(&admin, "SELECT FROM lease_waiters").await;
+
+    // No worker reads the queue `late`. An open transaction has pushed one of its keys.
+    let pusher = client(&url).await;
+    pusher.batch_execute("BEGIN; SELECT leasehold.push('late', 'open', 'old')").await.unwrap();
+    let defer = "INSERT INTO pending_refund SELECT space, token, md5('')::uuid, key FROM item;
+        SELECT push('late', n::text, 'old') FROM generate_series(1, 1500) n; COMMIT;
+        BEGIN ISOLATION LEVEL SERIALIZABLE;
+        SELECT rerun('late', n::text, 'new', '1 day') FROM generate_series(1, 2500) n;
+        SELECT rerun('late', 'open', 'new', '1 day'), rerun('', 'claimed', 'new'); COMMIT";
+    admin.batch_execute(defer).await.unwrap();
+    let state = async || -> String {
+        let query = "SELECT (ready, delayed, (SELECT count(*) FROM follow_up), (SELECT count(*) FROM pending_refund))::text
+            FROM queue_depths WHERE queue = 'late'";
+        admin.query_one(query, &[]).await.unwrap().get(0)
+    };
+    assert_eq!(state().await, "(1500,0,2502,1)");
+
+    // The script leaves the settings of its transaction as they were.
+    let script =
+        format!("BEGIN; SET LOCAL lock_timeout = '7 s'; {}", leasehold_postgres::sql("leasehold"));
+    admin.batch_execute(&script).await.unwrap();
+    let timeout = admin.query_one("SHOW lock_timeout", &[]).await.unwrap();
+    assert_eq!(timeout.get::<_, &str>(0), "7s");
+    admin.batch_execute("ROLLBACK").await.unwrap();
+
+    connect(&url).migrate().await.unwrap();
+    assert_eq!(state().await, "(0,2500,2,1)");
+    pusher.batch_execute("COMMIT; SELECT leasehold.figures('late')").await.unwrap();
+    assert_eq!(state().await, "(0,2501,1,1)");
+    let token = lease.token();
+    drop(lease);
+    assert!(waiter.await.unwrap().unwrap().token() > token);
+    claimed.finish().await.unwrap();
+    assert_eq!(&*worker.next().await.unwrap().item(), "new");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,7 +6,7 @@ use leasehold_postgres::tokio_postgres::{self, Client, NoTls};
 use tokio::task::JoinHandle;
 
 use crate::proxy::Proxy;
-use crate::support::{PASSWORD, client, server, until, url};
+use crate::support::{LONG, PASSWORD, client, server, until, url};
 
 /// Far more than the buffers of the sockets hold.
 const LARGE_RESULT: &str = "SELECT repeat('x', 1000000) FROM generate_series(1, 1000)";
@@ -117,4 +117,25 @@ async fn guard_only_shortens_timeouts_for_its_transaction_and_works_on_a_unix_so
     assert_eq!(timeout().await, Duration::ZERO);
     admin.batch_execute(&format!("SET tcp_user_timeout = '100 s'; {guard}")).await.unwrap();
     assert_eq!(timeout().await, Duration::from_secs(100));
+}
+
+/// Other systems have no `tcp_user_timeout`, and log a complaint whenever it is set.
+#[tokio::test]
+async fn a_queue_sets_no_timeout_on_a_server_that_does_not_run_on_linux() {
+    let url = server().database("other_system", "").await;
+    let admin = client(&url).await;
+    let jobs = leasehold_postgres::connect(&url).migrate().claims().await.unwrap();
+    let record = "ALTER FUNCTION pg_catalog.version() RENAME TO real_version;
+        CREATE FUNCTION pg_catalog.version() RETURNS text LANGUAGE sql AS $$ SELECT 'PostgreSQL on x86_64-windows' $$;
+        CREATE TABLE seen (source text);
+        CREATE FUNCTION record() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            INSERT INTO seen SELECT source FROM pg_settings WHERE name = 'tcp_user_timeout';
+            RETURN NULL;
+        END $$;
+        CREATE TRIGGER record AFTER UPDATE OR DELETE ON leasehold.item FOR EACH ROW EXECUTE FUNCTION record()";
+    admin.batch_execute(record).await.unwrap();
+    jobs.push("a", "").await.unwrap();
+    jobs.worker("ann", LONG).next().await.unwrap().finish().await.unwrap();
+    let sources = admin.query_one("SELECT array_agg(source) FROM seen", &[]).await.unwrap();
+    assert_eq!(sources.get::<_, Vec<String>>(0), ["default"; 2]);
 }

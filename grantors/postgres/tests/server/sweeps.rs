@@ -11,7 +11,7 @@ use crate::pooler::Pooler;
 use crate::rolling::{GRANTS, revision_6};
 use crate::support::{LONG, PASSWORD, Server, eventually, server, until, url};
 
-const TABLES: [&str; 7] = [
+const TABLES: [&str; 8] = [
     "lease",
     "lease_value",
     "waiter",
@@ -19,6 +19,7 @@ const TABLES: [&str; 7] = [
     "lease_slot_request",
     "idle",
     "lapsed_claim",
+    "pending_refund",
 ];
 
 /// A schema, and a role of the same name with the privileges that the README lists.
@@ -53,7 +54,11 @@ impl Swept {
             -- An old lapsed claim stays while its process has a claim.
             UPDATE lapsed_claim SET noticed = '-infinity' WHERE token = 1;
             SELECT push('other', 'a', '');
-            UPDATE item SET claim = md5('1')::uuid"
+            UPDATE item SET claim = md5('1')::uuid, token = 1;
+            -- The job of an old refund is finished, or has been claimed again.
+            INSERT INTO pending_refund
+                SELECT 'other', CASE WHEN n <= {recent} THEN 1 ELSE 1 + n % 2 END, id,
+                    CASE WHEN n <= {recent} OR n % 2 = 1 THEN 'a' ELSE 'finished' END FROM seed"
         );
         swept.execute(&setup).await;
         swept

@@ -21,6 +21,7 @@ use crate::claims::error::CallError;
 use crate::driver::exchange::{shielded, transact};
 use crate::driver::exit::Unconfirmed;
 use crate::driver::session::{Session, TIMED_OUT};
+use crate::planner::Planning;
 use crate::sqlstate::Class;
 
 /// The largest number of calls in flight.
@@ -40,6 +41,7 @@ pub(crate) fn borrowed(values: &[Value]) -> Vec<(&(dyn ToSql + Sync), Type)> {
 pub(crate) struct Statement {
     pub(crate) sql: String,
     pub(crate) values: Vec<Value>,
+    pub(crate) planning: Planning,
     /// How much it may transfer. Its timeout grows accordingly.
     pub(crate) bytes: usize,
     /// It changes the queue, which therefore is not known to be empty while this is pending. It has no `FROM` clause.
@@ -162,9 +164,9 @@ impl Calls {
         let timeouts: Vec<_> = due.iter().map(|call| limit + call.transfer_time()).collect();
         let sent = due.into_iter().map(|call| async move {
             let limits = (limit / 2 + call.transfer_time(), lock, commit);
-            let Statement { sql, values, .. } = &call.statement;
+            let Statement { sql, values, planning, .. } = &call.statement;
             // What was written without BEGIN is committed, and is not to be written again.
-            let rows = transact(client, limits, sql, &borrowed(values)).await;
+            let rows = transact(client, limits, *planning, sql, &borrowed(values)).await;
             (call, rows.map(|(rows, _)| rows))
         });
         let mut sent: FuturesOrdered<_> = sent.collect();

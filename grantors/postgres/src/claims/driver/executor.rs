@@ -16,14 +16,13 @@ use crate::clock::now;
 use crate::driver::exchange::{Failure, Setting, micros, patience, transact};
 use crate::driver::session::TIMED_OUT;
 use crate::link::Link;
+use crate::planner::{self, Planning};
 use crate::sqlstate::Class;
 
 type Values<'a> = [(&'a (dyn ToSql + Sync), Type)];
 
 const EXCHANGE: &str = "SELECT * FROM {schema}.exchange_items(\
     $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)";
-/// The settings of `exchange_items`, without which a plan for an empty table would scan a full one.
-const PLANNER: &str = "SET plan_cache_mode = force_generic_plan; SET enable_seqscan = off; SET enable_bitmapscan = off; SET jit = off";
 /// How often a statement of the fast path is skipped after a miss, whose cause tends to last.
 const SKIPS: u32 = 32;
 /// The fast path is used only if this many round trips fit into an attempt. On a slower link, a miss costs more than the
@@ -98,8 +97,8 @@ impl Executor {
         let sql =
             if link.installed.is_complete() { EXCHANGE } else { include_str!("exchange_v4.sql") };
         let (sql, limit) = (setting.schema.fill(sql), patience(setting.timing));
-        let sent =
-            in_time(setting, transact(&link.client, (limit, limit, limit), &sql, values)).await?;
+        let sent = transact(&link.client, (limit, limit, limit), Planning::Default, &sql, values);
+        let sent = in_time(setting, sent).await?;
         // What was done without BEGIN is treated like a lost response.
         self.classify(sent.and_then(|(rows, error)| error.map_or(Ok(rows), Err)))
     }
@@ -172,18 +171,28 @@ impl Executor {
         query: Query,
         values: &Values<'_>,
     ) -> Result<Vec<Row>, Error> {
-        let (sql, planner) = match query {
-            Query::Exchange => (EXCHANGE, ""),
-            Query::ClaimOne => (include_str!("claim_one.sql"), PLANNER),
-            Query::FinishOne => (include_str!("finish_one.sql"), PLANNER),
+        let sql = match query {
+            Query::Exchange => EXCHANGE,
+            Query::ClaimOne => include_str!("claim_one.sql"),
+            Query::FinishOne => include_str!("finish_one.sql"),
+        };
+        // The fast path needs the settings that `exchange_items` has in its header.
+        let planner = match query {
+            Query::Exchange => String::new(),
+            Query::ClaimOne | Query::FinishOne => {
+                planner::for_session() + " SET plan_cache_mode = force_generic_plan;"
+            }
         };
         let limit = patience(setting.timing).as_millis().clamp(1, i32::MAX as u128);
-        // The fast path does not call `limit_stall`.
+        // The fast path does not call `limit_stall`. As there, a server on another system would only log a complaint.
         let stall = setting.timing.promise().as_millis().clamp(1, i32::MAX as u128);
+        let limit_stall = format!(
+            "SELECT set_config('tcp_user_timeout', '{stall}', false) WHERE pg_catalog.version() LIKE '%linux%'"
+        );
         // Not READ WRITE: if an operator makes the server read-only, the queue must pause like its handlers.
         let settings = format!(
             "ROLLBACK; SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL READ COMMITTED; \
-             SET statement_timeout = {limit}; SET lock_timeout = {limit}; SET tcp_user_timeout = {stall}; {planner}"
+             SET statement_timeout = {limit}; SET lock_timeout = {limit}; {planner} {limit_stall}"
         );
         let sql = setting.schema.fill(sql);
         let types: Vec<_> = values.iter().map(|(_, kind)| kind.clone()).collect();

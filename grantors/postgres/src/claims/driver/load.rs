@@ -13,9 +13,7 @@ use super::exchange::{Batch, claim_id, content};
 use super::handle::{Handle, State};
 use crate::claims::error::CallError;
 use crate::claims::item::{Item, Outcome};
-
-const LOAD: &str = "SELECT i.key, i.item, {schema}.readable(i.last_error) \
-    FROM unnest($1::uuid[]) WITH ORDINALITY AS c (id, n) LEFT JOIN {schema}.item i ON i.claim = c.id ORDER BY c.n";
+use crate::planner::Planning;
 
 /// How many transfers may fail before that counts as a failed attempt. An item that cannot be transferred ends up buried.
 const TRIES: u32 = 3;
@@ -70,8 +68,14 @@ async fn fetch(handle: &Handle, batch: &Batch) -> Outcome {
     for _ in 0..TRIES {
         let ids: Vec<_> = missing.iter().copied().map(claim_id).collect();
         let values: Vec<Value> = vec![(Box::new(ids), Type::TEXT_ARRAY)];
-        let (sql, bytes) = (handle.schema.fill(LOAD), batch.missing_bytes);
-        match handle.call(Statement { sql, values, bytes, is_write: false }).await {
+        let statement = Statement {
+            sql: handle.schema.fill(include_str!("load.sql")),
+            values,
+            planning: Planning::ByIndex,
+            bytes: batch.missing_bytes,
+            is_write: false,
+        };
+        match handle.call(statement).await {
             Ok(rows) => {
                 for (item, row) in missing.iter().zip(rows) {
                     // The columns are NULL if the claim has been lost.

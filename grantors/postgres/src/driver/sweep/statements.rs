@@ -8,11 +8,15 @@ use tokio::time::Instant;
 use tokio_postgres::{Error, SimpleQueryMessage, SimpleQueryRow};
 
 use crate::link::Link;
+use crate::migration::{REFUNDS, RULES};
+use crate::planner::{self, Planning};
 use crate::schema::Schema;
 
 /// A table with rows to delete.
 pub(super) struct Table {
     name: &'static str,
+    /// The first revision in which it is swept in steps.
+    since: i32,
     /// The condition under which its row `r` is deleted.
     is_unused: &'static str,
     /// The tables whose row `d` is deleted with `r`, each with its join condition.
@@ -24,33 +28,37 @@ const HAS_EXPIRED: &str = "r.expires < (SELECT now() - interval '1 hour')";
 const HAS_NO_WAITER: &str = "NOT EXISTS (SELECT FROM {schema}.waiter w WHERE w.id = r.id OFFSET 0)";
 
 /// The rules of `sweep()` in `maintenance.sql`.
-pub(super) static TABLES: [Table; 6] = [
+pub(super) static TABLES: [Table; 7] = [
     Table {
-        name: "lease",
+        name: "lease", since: RULES,
         is_unused: HAS_EXPIRED,
         dependents: &[("lease_value", "d.key = r.key AND d.space = r.space")],
     },
     Table {
-        name: "waiter",
+        name: "waiter", since: RULES,
         is_unused: HAS_EXPIRED,
         dependents: &[("lease_request", "d.id = r.id"), ("lease_slot_request", "d.id = r.id")],
     },
-    Table { name: "lease_request", is_unused: HAS_NO_WAITER, dependents: &[] },
-    Table { name: "lease_slot_request", is_unused: HAS_NO_WAITER, dependents: &[] },
-    Table { name: "idle", is_unused: HAS_EXPIRED, dependents: &[] },
+    Table { name: "lease_request", since: RULES, is_unused: HAS_NO_WAITER, dependents: &[] },
+    Table { name: "lease_slot_request", since: RULES, is_unused: HAS_NO_WAITER, dependents: &[] },
+    Table { name: "idle", since: RULES, is_unused: HAS_EXPIRED, dependents: &[] },
     Table {
-        name: "lapsed_claim",
+        name: "lapsed_claim", since: RULES,
         is_unused: "r.noticed < (SELECT now() - interval '1 hour') AND NOT EXISTS (SELECT FROM {schema}.item i
             WHERE i.claim BETWEEN {schema}.process_bound(r.claim, '0') AND {schema}.process_bound(r.claim, 'f'))",
+        dependents: &[],
+    },
+    Table {
+        name: "pending_refund",
+        since: REFUNDS,
+        is_unused: "r.token IS DISTINCT FROM (SELECT i.token FROM {schema}.item i
+            WHERE i.key = ANY (ARRAY[r.key]) AND i.space = r.space ORDER BY i.key)",
         dependents: &[],
     },
 ];
 
 /// A table of this size has fewer than the 1,000 rows that `sweep()` deletes from it.
 const SMALL_BYTES: u32 = 32 * 1_024;
-/// `sweep()` scans whole tables, which the fast path of a queue may have disabled in this session.
-const ALLOW_SCANS: &str =
-    "SET LOCAL enable_seqscan TO DEFAULT; SET LOCAL enable_bitmapscan TO DEFAULT";
 /// Makes the commit wait for the disk and for synchronous standbys, as `durable()` does for a renewal.
 const COMMIT_DURABLY: &str = "SELECT set_config('synchronous_commit', 'on', true) \
     WHERE current_setting('synchronous_commit') = 'off'";
@@ -113,31 +121,36 @@ pub(super) async fn run(
     limit: Duration,
 ) -> Result<Outcome, Error> {
     let query = async |sql: String| query(link, &schema.fill(&sql), limit).await;
+    // Before revision 9, `sweep()` has no settings of its own, and a queue's fast path may have changed the session's.
+    let defaults = planner::suspended();
     if !link.installed.has_known_rules() {
         // Another revision has other tables and rules, which only its function knows.
-        let sql = format!("{COMMIT_DURABLY}; {ALLOW_SCANS}; SELECT {{schema}}.sweep() AS has_more");
+        let sql = format!("{COMMIT_DURABLY}; {defaults} SELECT {{schema}}.sweep() AS has_more");
         let row = query(sql).await?;
         return Ok(Outcome::SweptTables { has_more: row.get("has_more") == Some('t') });
     }
     let Some(step) = step else {
-        let row = query(format!("{COMMIT_AT_ONCE}; {}", opening_sql())).await?;
+        let tables: Vec<_> =
+            TABLES.iter().filter(|table| link.installed.has(table.since)).collect();
+        let row = query(format!("{COMMIT_AT_ONCE}; {defaults} {}", opening_sql(&tables))).await?;
         return Ok(opening_outcome(&row));
     };
     let began = Instant::now();
-    let row = query(format!("{COMMIT_DURABLY}; {}", step.sql())).await?;
+    let by_index = Planning::ByIndex.for_transaction();
+    let row = query(format!("{COMMIT_DURABLY}; {by_index} {}", step.sql())).await?;
     Ok(step.outcome(&row, began.elapsed().saturating_sub(link.latency)))
 }
 
 /// Returns the statement that measures the tables, and sweeps them at once if all are small.
-fn opening_sql() -> String {
-    let sizes =
-        TABLES.each_ref().map(|table| format!("pg_relation_size('{{schema}}.{}')", table.name));
+fn opening_sql(tables: &[&Table]) -> String {
+    let size = |table: &&Table| format!("pg_relation_size('{{schema}}.{}')", table.name);
+    let sizes: Vec<_> = tables.iter().map(size).collect();
     let mut sql = format!(
-        "{ALLOW_SCANS}; SELECT CASE WHEN greatest({}) <= {SMALL_BYTES} THEN {{schema}}.sweep() END AS has_more,
+        "SELECT CASE WHEN greatest({}) <= {SMALL_BYTES} THEN {{schema}}.sweep() END AS has_more,
             current_setting('server_version_num') AS version",
         sizes.join(", ")
     );
-    for (table, bytes) in TABLES.iter().zip(sizes) {
+    for (table, bytes) in tables.iter().zip(sizes) {
         sql += &format!(", {bytes} / current_setting('block_size')::int AS {}", table.name);
     }
     sql

@@ -1,6 +1,4 @@
-SET LOCAL enable_seqscan = off;
 SET LOCAL enable_tidscan = on;
-SET LOCAL jit = off;
 -- One step at a time in a schema, so that any number of clients keep at most one backend busy.
 WITH turn AS (
     SELECT pg_try_advisory_xact_lock(hashtext('leasehold.sweep'), hashtext('{channel}')) AS has_turn

@@ -1,0 +1,233 @@
+//! No call reads rows that do not concern it, whatever the planner's statistics say.
+//!
+//! The server counts the rows and pages that a transaction reads, so nothing here is timed.
+
+mod calls;
+
+use std::collections::BTreeSet;
+
+use self::calls::{CALLS, Call, Caller, EXEMPT, PREPARED};
+use crate::session::{ISOLATION_LEVELS, Session, lease_message_kinds};
+
+/// The limit for the rows and index entries that one call reads.
+const MAX_ROWS: i64 = 200;
+/// The limit for the pages of one index that it reads beyond its lookups. An entry that fails a condition on a later
+/// column of the index does not count as a row, so only this shows such a scan.
+const MAX_PAGES: i64 = 40;
+
+const TABLES: &str = "lease, lease_value, waiter, lease_request, lease_slot_request, item, idle, follow_up, \
+    lapsed_claim, pending_refund";
+
+/// What the planner knows when the unrelated rows arrive.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Statistics {
+    Missing,
+    EmptyTable,
+    OneRow,
+    /// Every queue and name space had another name.
+    OtherQueue,
+    /// A vacuum found no rows, and left the pages.
+    EmptyPages,
+    Fresh,
+}
+
+impl Statistics {
+    /// Returns the statements that leave these statistics behind. `Fresh` ones are collected later.
+    fn history(self) -> Vec<String> {
+        let analyze = format!("ANALYZE {TABLES}");
+        let clear: String =
+            TABLES.split(", ").map(|table| format!("DELETE FROM {table};")).collect();
+        match self {
+            Self::Missing | Self::Fresh => Vec::new(),
+            Self::EmptyTable => vec![analyze],
+            Self::OneRow => {
+                let keep_one = clear.replace(';', " WHERE ctid <> '(0,1)';");
+                vec!["SELECT fill('', 1)".into(), keep_one, analyze, clear]
+            }
+            Self::OtherQueue => vec!["SELECT fill('earlier', 1000)".into(), analyze, clear],
+            // Not DELETE: while any session of the server has an older snapshot, a vacuum could count such rows.
+            Self::EmptyPages => vec![
+                "BEGIN; SELECT fill('', 3000); ROLLBACK".into(),
+                format!("VACUUM (ANALYZE, TRUNCATE false) {TABLES}"),
+            ],
+        }
+    }
+}
+
+/// What one call has done.
+struct Outcome {
+    result: String,
+    rows: i64,
+    /// Of the index that it has used most.
+    pages: i64,
+}
+
+impl Call {
+    /// Makes the call in a transaction that is rolled back.
+    async fn run(&self, session: &Session, level: &str) -> Outcome {
+        // A session's counters can include its earlier transactions.
+        let count = "SELECT counters()";
+        let planner = match self.caller {
+            Caller::Statement => "SELECT use_planner_settings()",
+            Caller::User | Caller::Client => "",
+        };
+        let begin = format!("BEGIN ISOLATION LEVEL {level}; {}; {planner}; {count}", self.setup);
+        let before = session.last(&begin).await;
+        let result = session.get(self.sql).await;
+        let after = session.last(&format!("{count}; ROLLBACK")).await;
+
+        let mut outcome = Outcome { result, rows: 0, pages: 0 };
+        for (before, after) in before.split(' ').zip(after.split(' ')) {
+            let (rows_before, pages_before) = parse_counters(before);
+            let (rows_after, pages_after) = parse_counters(after);
+            outcome.rows += rows_after - rows_before;
+            outcome.pages = outcome.pages.max(pages_after - pages_before);
+        }
+        outcome
+    }
+}
+
+fn parse_counters(counters: &str) -> (i64, i64) {
+    let (rows, pages) = counters.split_once('/').unwrap();
+    (rows.parse().unwrap(), pages.parse().unwrap())
+}
+
+/// Opens sessions on empty tables that nothing analyzes or vacuums.
+async fn open<const N: usize>(database: &str) -> [Session; N] {
+    let sessions = Session::open(database).await;
+    sessions[0].run(include_str!("fixtures.sql")).await;
+    for table in TABLES.split(", ") {
+        sessions[0].run(&format!("ALTER TABLE {table} SET (autovacuum_enabled = off)")).await;
+    }
+    for session in &sessions {
+        for (name, sql) in PREPARED {
+            session
+                .run(&format!("PREPARE {name} AS {}", sql.replace("{schema}", "leasehold")))
+                .await;
+        }
+    }
+    sessions
+}
+
+/// Makes every call, and returns a line for each that reads too much or has a wrong result.
+async fn faults(session: &Session) -> Vec<String> {
+    let mut faults = Vec::new();
+    for call in CALLS {
+        let levels = match call.caller {
+            Caller::User => &ISOLATION_LEVELS[..],
+            Caller::Client | Caller::Statement => &ISOLATION_LEVELS[..1],
+        };
+        for level in levels {
+            let Outcome { result, rows, pages } = call.run(session, level).await;
+            if result != call.result || rows >= MAX_ROWS || pages >= MAX_PAGES {
+                let Call { setup, sql, .. } = call;
+                faults.push(format!(
+                    "{rows} rows, {pages} pages, {result:?}: {level}: {setup}; {sql}"
+                ));
+            }
+        }
+    }
+    faults
+}
+
+async fn check(statistics: Statistics) {
+    let [early, generic, custom] = open(&format!("reads_{statistics:?}").to_lowercase()).await;
+    early.run("SET plan_cache_mode = force_generic_plan").await;
+    generic.run("SET plan_cache_mode = force_generic_plan").await;
+    custom.run("SET plan_cache_mode = force_custom_plan").await;
+    for statement in statistics.history() {
+        early.run(&statement).await;
+    }
+    // This session keeps the plans that it makes before the tables grow.
+    for call in CALLS {
+        call.run(&early, ISOLATION_LEVELS[0]).await;
+    }
+    early.run("SELECT fill('', 10000)").await;
+    if statistics == Statistics::Fresh {
+        early.run(&format!("ANALYZE {TABLES}")).await;
+    }
+
+    let mut report = String::new();
+    for (plans, session) in [("early", &early), ("generic", &generic), ("custom", &custom)] {
+        for fault in faults(session).await {
+            report += &format!("{plans} plans: {fault}\n");
+        }
+    }
+    assert!(report.is_empty(), "{report}");
+
+    // A sweep reads each table once, and looks up at most one other row for each row.
+    let sweep = Call { caller: Caller::Client, setup: "", sql: "SELECT sweep()", result: "f" };
+    for session in [&early, &custom] {
+        session.run("SET statement_timeout = '60 s'").await;
+        let Outcome { result, rows, .. } = sweep.run(session, ISOLATION_LEVELS[0]).await;
+        assert_eq!(result, sweep.result);
+        assert!(rows < 250_000, "a sweep reads {rows} rows");
+    }
+}
+
+#[tokio::test]
+async fn without_statistics() {
+    check(Statistics::Missing).await;
+}
+
+#[tokio::test]
+async fn with_the_statistics_of_an_empty_table() {
+    check(Statistics::EmptyTable).await;
+}
+
+#[tokio::test]
+async fn with_the_statistics_of_one_row() {
+    check(Statistics::OneRow).await;
+}
+
+#[tokio::test]
+async fn with_the_statistics_of_another_queue() {
+    check(Statistics::OtherQueue).await;
+}
+
+#[tokio::test]
+async fn after_a_vacuum_that_left_empty_pages() {
+    check(Statistics::EmptyPages).await;
+}
+
+#[tokio::test]
+async fn with_fresh_statistics() {
+    check(Statistics::Fresh).await;
+}
+
+#[tokio::test]
+async fn every_function_is_called_or_exempt() {
+    let [session] = open("reads_coverage").await;
+    session.run("SET track_functions = 'all'").await;
+    let script = leasehold_postgres::sql("leasehold");
+    let headers = script.split("CREATE OR REPLACE FUNCTION \"leasehold\".").skip(1);
+    let mut missing: BTreeSet<_> = headers.map(|it| it.split('(').next().unwrap()).collect();
+    assert!(missing.len() > 40, "{missing:?}");
+    for name in EXEMPT {
+        assert!(missing.remove(name), "there is no function {name}");
+    }
+    let called = "SELECT string_agg(funcname, ' ') FROM pg_stat_xact_user_functions WHERE schemaname = 'leasehold'";
+    for Call { setup, sql, .. } in CALLS {
+        let names = session.last(&format!("BEGIN; {setup}; {sql}; {called}; ROLLBACK")).await;
+        for name in names.split(' ') {
+            missing.remove(name);
+        }
+    }
+    assert!(missing.is_empty(), "add calls of {missing:?}");
+}
+
+#[test]
+fn every_kind_of_message_has_a_call() {
+    let is_sent = |message: String| CALLS.iter().any(|call| call.sql.contains(&message));
+    for kind in lease_message_kinds() {
+        assert!(is_sent(format!("send({kind},")), "add a call for {kind}");
+    }
+    // The comment of `update_claims` has a table of its kinds.
+    let (_, table) = include_str!("../../../src/sql/claims.sql").split_once("--   kind ").unwrap();
+    let rows = table.lines().skip(1).map_while(|line| line.strip_prefix("--   "));
+    let kinds: Vec<_> = rows.filter_map(|row| row.split(' ').next()).collect();
+    assert!(kinds.len() >= 8, "{kinds:?}");
+    for kind in kinds {
+        assert!(is_sent(format!("report('{kind}',")), "add a call for {kind}");
+    }
+}
