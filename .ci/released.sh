@@ -1,7 +1,7 @@
 # The step `released`: runs the latest release's doc examples, examples and integration tests against today's source.
 # `semver` compares only signatures. `RELEASED_PARTS` selects some of: tests examples docs postgres.
 # shellcheck shell=bash disable=SC2154
-release=5bfd802a
+release=edd66acf
 
 # Released files that cannot compile, as they use hidden items. Today's versions run instead.
 replaced_files=()
@@ -9,7 +9,10 @@ replaced_files=()
 # Released tests that check internals, or a result that was wrong.
 skipped_tests=(
     rolling:: # builds other releases from the Git history
-    loops::a_loop_with_a_slow_branch_learns_that_the_queue_is_empty # expects an `Empty` from before a pause
+    # These expect the sweeper to return jobs at the deadline, without a head start for the executor.
+    blocked::a_shutdown_returns_the_jobs_and_replies_without_the_executor
+    blocked::the_jobs_go_back_although_the_reply_is_dropped
+    tracing::a_worker_that_hangs_with_an_item_is_named_although_no_other_worker_comes # expects no event for the failed attempt
 )
 
 # Prints the doc comments and the pages of the release's crate in a folder, as one module per file.
@@ -31,8 +34,6 @@ mix_release() {
     # Today's tests go, as they may have moved. Today's manifests stay, as they must match the lockfile.
     find "$1"/{,grantors/postgres/}tests -type f ! -name Cargo.toml -delete
     git archive "$release" .ci {,grantors/postgres/}{tests,examples} | tar -xm -C "$1" --exclude=Cargo.toml
-    # Today's manifest lacks this demo, which the release's tests run.
-    printf '\n[[bin]]\nname = "jobs"\npath = "jobs.rs"\n' >>"$1/examples/demos/Cargo.toml"
     ((${#replaced_files[@]} == 0)) || tar -c "${replaced_files[@]}" | tar -x -C "$1"
     for crate in "" grantors/postgres/; do
         # Today's pages stay, as tests check that they state a limit or a metric. Their examples become plain text.
