@@ -6,12 +6,14 @@
 //! More threads than CPUs help only if the destructors sleep. Otherwise they would take the CPUs from the program.
 
 use core::cell::{Cell, OnceCell};
+use core::task::Waker;
 use core::time::Duration;
 use std::time::Instant;
 
 use super::processors::processors;
-use super::shared_crews;
-use crate::sync::std_arc::Arc;
+use super::{log, shared_crews};
+use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::wake::waker_fn;
 
 /// How long a turn starts new destructors.
 const TURN: Duration = Duration::from_millis(5);
@@ -64,6 +66,25 @@ pub(crate) fn schedule(backlog: Arc<dyn Backlog>) {
     let owner = Arc::as_ptr(&backlog).addr();
     crew.push_once(owner, Box::new(move || run_turn(backlog)));
     crew.staff();
+}
+
+/// Returns a waker that calls `act` on `target`, unless that was dropped.
+///
+/// The other owners may go during the call. A background thread then passes the value to `dispose` on the crew.
+pub(crate) fn weak_waker<T: Send + Sync + 'static>(
+    target: Weak<T>,
+    act: impl Fn(&Arc<T>) + Send + Sync + 'static,
+    dispose: fn(T),
+) -> Waker {
+    waker_fn(move || {
+        let Some(target) = target.upgrade() else { return };
+        act(&target);
+        if let Some(orphan) = Arc::into_inner(target).filter(|_| log::is_background_thread()) {
+            let crew = &shared_crews::get().destructors;
+            crew.push(Box::new(move || dispose(orphan)));
+            crew.staff();
+        }
+    })
 }
 
 fn run_turn(backlog: Arc<dyn Backlog>) {

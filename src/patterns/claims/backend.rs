@@ -1,6 +1,7 @@
 //! The in-process queue as a backend of the runner.
 
-use core::future::ready;
+use core::future::{poll_fn, ready};
+use core::task::Poll;
 use core::time::Duration;
 
 use super::claim::Claim;
@@ -44,11 +45,7 @@ impl<K: Key, T: Send + Sync + 'static> BackendClaim for InProcess<Claim<K, T>> {
             Outcome::Finish => self.0.finish(),
             Outcome::Retry { delay, error } => self.0.retry_in(delay, error),
             Outcome::Bury { error } => self.0.bury(error),
-            Outcome::Return => match self.0.end(entry::Outcome::NotClaimed) {
-                // The queue returns such a job of a runner by itself.
-                Err(lost) if lost.cause == Cause::Revoked => Ok(()),
-                ended => ended,
-            },
+            Outcome::Return => return give_back(self.0),
         })
     }
 
@@ -59,6 +56,23 @@ impl<K: Key, T: Send + Sync + 'static> BackendClaim for InProcess<Claim<K, T>> {
     fn requeue(self) -> Reply<Result<(), String>> {
         confirmed(self.0.end(entry::Outcome::Dropped))
     }
+}
+
+/// Returns a job to its place.
+///
+/// The sweeper may call this on the last claim of a queue that has no handle left. So the reply keeps the queue and its
+/// jobs alive, even after it has completed.
+fn give_back<K: Key, T: Send + Sync + 'static>(claim: Claim<K, T>) -> Reply<Result<(), String>> {
+    let worker = claim.worker().clone();
+    let ended = match claim.end(entry::Outcome::NotClaimed) {
+        // The queue returns such a job of a runner by itself.
+        Err(lost) if lost.cause == Cause::Revoked => Ok(()),
+        ended => ended.map_err(|lost| lost.to_string()),
+    };
+    Reply::new(poll_fn(move |_| {
+        let _keeps_the_queue = &worker;
+        Poll::Ready(ended.clone())
+    }))
 }
 
 fn confirmed(ended: Result<(), Lost>) -> Reply<Result<(), String>> {

@@ -201,6 +201,10 @@ impl<K: Key, T> Claim<K, T> {
         self.hold.id
     }
 
+    pub(super) fn worker(&self) -> &Arc<WorkerState<K, T>> {
+        &self.hold.worker
+    }
+
     /// Sets the retry delay that applies if the lease is lost.
     pub(super) fn delay_if_lost(&self, delay: Duration) {
         self.hold.worker.shared.change(|state| state.delay_if_lost(self.hold.id, delay));

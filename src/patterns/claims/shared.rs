@@ -19,8 +19,8 @@ use crate::patterns::lifo;
 use crate::sync::close_signal::CloseListener;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_atomic::AtomicBool;
-use crate::sync::wake::weak_waker;
 use crate::sync::{Lock, panics};
+use crate::threads::destructors::weak_waker;
 
 /// The most claims that one sweep checks, so that a mass expiry delays no other deadline.
 const CHECKS_PER_SWEEP: usize = 1024;
@@ -71,21 +71,31 @@ impl<K: Key, T> Shared<K, T> {
         let shared = Arc::new_cyclic(|weak: &Weak<Self>| Self {
             hasher: DefaultHashBuilder::default(),
             state: Lock::new(State::new(leases.rate(), max_attempts)),
-            on_timer: weak_waker(weak.clone(), |shared| {
-                // The next change sets the timer again: for the next sweep, if claims are still due.
-                shared.state.lock().timer.clear();
-                shared.check_claims(CHECKS_PER_SWEEP);
-            }),
+            on_timer: weak_waker(weak.clone(), |it| it.check_on_timer(), Self::drop_items),
             on_end: |shared, id| {
-                weak_waker(shared, move |shared| {
-                    shared.change_now(|state| state.end_watching(id));
-                })
+                let end = move |it: &Arc<Self>| it.change_now(|state| state.end_watching(id));
+                weak_waker(shared, end, Self::drop_items)
             },
             own: weak.clone(),
             leases,
         });
         shared.leases.timebase().close_signal().listen(Arc::downgrade(&shared) as _);
         shared
+    }
+
+    fn check_on_timer(&self) {
+        // The next change sets the timer again: for the next sweep, if claims are still due.
+        self.state.lock().timer.clear();
+        self.check_claims(CHECKS_PER_SWEEP);
+    }
+
+    /// Drops the queue's items one at a time, as a second panic during an unwind would abort.
+    fn drop_items(self) {
+        let items = self.state.lock().items();
+        panics::catch(|| drop(self));
+        for item in items {
+            panics::catch(|| drop(item));
+        }
     }
 
     pub(super) fn hash(&self, key: &K) -> u64

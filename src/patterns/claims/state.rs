@@ -46,6 +46,7 @@ use crate::collections::key_index::{Indexed, KeyIndex};
 use crate::key::Key;
 use crate::monitor::queue::QueueMetrics;
 use crate::sync::std_arc::Arc;
+use crate::threads::log;
 use crate::timers::Timer;
 
 /// Why an item is not added.
@@ -210,7 +211,22 @@ impl<K: Key, T> State<K, T> {
 
     /// Takes the wakers to wake and the items to drop. The caller also sets the [next timer](Self::next_timer).
     pub(super) fn take_deferred(&mut self) -> (Vec<Waker>, Vec<Arc<Item<K, T>>>) {
-        (mem::take(&mut self.wakes), mem::take(&mut self.replaced))
+        // A destructor must not run on the sweeper, so that leaves the items to the next caller.
+        let may_drop = !self.replaced.is_empty() && !log::is_background_thread();
+        let replaced = if may_drop { mem::take(&mut self.replaced) } else { Vec::new() };
+        (mem::take(&mut self.wakes), replaced)
+    }
+
+    /// Returns a reference to each item that the state owns.
+    pub(super) fn items(&self) -> Vec<Arc<Item<K, T>>> {
+        let mut items = self.replaced.clone();
+        for (_, entry) in self.entries.iter() {
+            items.push(entry.item.clone());
+        }
+        for (rerun, _) in self.reruns.values() {
+            items.push(rerun.clone());
+        }
+        items
     }
 
     /// Returns the number of items that are ready, delayed or claimed.

@@ -74,8 +74,8 @@ pub trait BackendClaim: Send + 'static {
 
     /// Ends the claim. This must take effect even if the reply is dropped.
     ///
-    /// If the executor is blocked at a shutdown's deadline, the sweeper's thread calls this and polls the reply. So neither
-    /// should block, or rely on a current runtime.
+    /// If the executor has not called this 100 ms after a shutdown's deadline, the sweeper's thread does, and polls the
+    /// reply. So neither should block, or rely on a current runtime.
     ///
     /// # Errors
     ///

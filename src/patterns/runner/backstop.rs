@@ -1,18 +1,20 @@
 //! Keeps the shutdown deadline of a runner whose executor is blocked.
 //!
 //! The supervisor of tasks is a task too, so handlers that block can stop it. The backstop takes the same steps on the
-//! sweeper's timers. Whichever comes first to a job or a request takes it out of the pool, and the other finds it gone.
+//! sweeper's timers, each a head start later, so that a healthy executor leaves it nothing to do. Whichever comes first to
+//! a job or a request takes it out of the pool, and the other finds it gone.
 //!
 //! | [`Step`] | is due | and |
 //! |---|---|---|
 //! | `Withdraw` | a head start after the call, if that is before the deadline | drops the requests of idle workers, with the jobs that are reserved for them |
-//! | `Interrupt` | at the deadline | takes the jobs from their workers, so that no handler can finish one |
-//! | `Return` | a head start later | ends their claims |
-//! | `Publish` | [`CLEANUP_LIMIT`] after `Interrupt` | counts the confirmed returns, and publishes the result |
+//! | `Deadline` | at the deadline | sets a flag, so that no handler can finish its job |
+//! | `Withdraw`, `Return` | a head start after `Deadline` | takes the jobs from their workers, and ends their claims |
+//! | `Publish` | [`CLEANUP_LIMIT`] and a head start after `Deadline` | counts the confirmed returns, and publishes the result |
 //!
-//! Callbacks and the destructors of jobs must not run on the sweeper, so they are left to the supervisor as
-//! [errands](super::pool::State::errands).
+//! A step handles one [`BATCH`] per sweep. Callbacks and the destructors of jobs must not run on the sweeper, so they are
+//! left to the supervisor as [errands](super::pool::State::errands). So is every reference that may keep a queue alive.
 
+use core::ops::{ControlFlow, Range};
 use core::task::{Context, Waker};
 use core::time::Duration;
 
@@ -22,52 +24,56 @@ use super::pool::{Backstop, CLEANUP_LIMIT, Pool, State, Step};
 use crate::key::Key;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
-use crate::sync::wake::weak_waker;
 
-/// How long the executor has before the sweeper calls a backend, which may expect the context of a runtime.
+/// How long the executor has for a step, before it counts as blocked.
 const HEAD_START: Duration = Duration::from_millis(100);
+/// The most slots or jobs that a step handles in one sweep, so that other timers fire in between.
+const BATCH: usize = 256;
 
-/// Starts the backstop of a runner that has stopped claiming.
+/// Starts the backstop of a runner that has stopped claiming. The caller takes no step.
 pub(super) fn start<T: Send + Sync + 'static, K: Key>(pool: &Arc<Pool<T, K>>, grace: Duration) {
-    let time = &pool.settings.time;
-    let now = time.now();
+    let now = pool.settings.time.now();
     // One tick is added, as for the supervisor's own timer.
-    let deadline = now.saturating_add(time.rate().ticks_floor(grace)).saturating_add(1);
-    let withdrawal = now.saturating_add(head_start(pool) + 1);
+    let deadline = after(pool, now, grace).saturating_add(1);
+    let withdrawal = after(pool, now, HEAD_START);
     let first = if withdrawal < deadline {
-        Backstop::Due(withdrawal, Step::Withdraw { deadline })
+        Backstop::Due(withdrawal, Step::Withdraw { from: 0, deadline })
     } else {
-        Backstop::Due(deadline, Step::Interrupt)
+        Backstop::Due(deadline, Step::Deadline)
     };
     pool.change(|state| state.backstop = first);
-    advance(pool);
+    set_timer(pool);
 }
 
-/// Returns the head start in ticks. The in-process queue works on any thread, and needs none.
-fn head_start<T, K>(pool: &Pool<T, K>) -> u64 {
-    let settings = &pool.settings;
-    if settings.is_in_process { 0 } else { settings.time.rate().ticks_floor(HEAD_START) }
+/// Returns the tick that comes `time` after `tick`.
+fn after<T, K>(pool: &Pool<T, K>, tick: u64, time: Duration) -> u64 {
+    tick.saturating_add(pool.settings.time.rate().ticks_floor(time))
 }
 
-/// Takes the steps that are due, and sets the timer for the next one.
+/// Sets the timer for the next step. If that is due already, the next sweep takes it.
+fn set_timer<T: Send + Sync + 'static, K: Key>(pool: &Arc<Pool<T, K>>) {
+    pool.change(|state| {
+        state.backstop_timer.clear();
+        if let (Backstop::Due(tick, _), false) = (state.backstop, state.is_done) {
+            state.backstop_timer.set(&pool.settings.time, tick, || pool.waker(advance));
+        }
+    });
+}
+
+/// Takes the steps that are due, until one has more than a batch to do.
 fn advance<T: Send + Sync + 'static, K: Key>(pool: &Arc<Pool<T, K>>) {
-    let time = &pool.settings.time;
     loop {
         // Set the timer before reading the clock, as another thread may advance a manual clock and sweep in between.
-        pool.change(|state| {
-            state.backstop_timer.clear();
-            if let (Backstop::Due(tick, _), false) = (state.backstop, state.is_done) {
-                state.backstop_timer.set(time, tick, || weak_waker(Arc::downgrade(pool), advance));
-            }
-        });
-        let now = time.now();
+        set_timer(pool);
+        let now = pool.settings.time.now();
         let Some(step) = pool.change(|state| begin_step(state, now)) else { return };
-        let next = take_step(pool, step, now);
-        pool.change(|state| {
-            state.backstop = next;
-            // It does not finish during a step, and may have errands now.
-            state.wake_supervisor();
-        });
+        match take_step(pool, step, now) {
+            ControlFlow::Continue(next) => end_step(pool, next),
+            ControlFlow::Break(rest) => {
+                end_step(pool, Backstop::Due(now, rest));
+                return set_timer(pool);
+            }
+        }
     }
 }
 
@@ -82,60 +88,107 @@ fn begin_step<T, K>(state: &mut State<T, K>, now: u64) -> Option<Step> {
     }
 }
 
-/// Takes a step, and returns what follows it.
+fn end_step<T: Send + Sync + 'static, K: Key>(pool: &Pool<T, K>, next: Backstop) {
+    pool.change(|state| {
+        state.backstop = next;
+        // It does not finish during a step, and may have errands now.
+        state.wake_supervisor();
+    });
+}
+
+/// Takes one batch of a step. Breaks with the rest of the step, or continues with what follows it.
 fn take_step<T: Send + Sync + 'static, K: Key>(
     pool: &Pool<T, K>,
     step: Step,
     now: u64,
-) -> Backstop {
-    match step {
-        Step::Withdraw { deadline } => {
-            withdraw_requests(pool);
-            Backstop::Due(deadline, Step::Interrupt)
+) -> ControlFlow<Step, Backstop> {
+    // A stopped runner adds no slot.
+    let slots = pool.change(|state| state.slots.capacity());
+    let next = match step {
+        Step::Withdraw { from, deadline } => {
+            let to = from + BATCH;
+            withdraw_requests(pool, from..to);
+            if to < slots {
+                return ControlFlow::Break(Step::Withdraw { from: to, deadline });
+            }
+            if pool.change(|state| state.is_past_deadline) {
+                Backstop::Due(now, Step::Return { from: 0, deadline })
+            } else {
+                Backstop::Due(deadline, Step::Deadline)
+            }
         }
-        Step::Interrupt => {
-            pool.change(State::interrupt_jobs);
-            // From now and not from the deadline, so that the queue has its time even after a pause of the process.
-            let limit = now.saturating_add(pool.settings.time.rate().ticks_floor(CLEANUP_LIMIT));
-            Backstop::Due(now.saturating_add(head_start(pool)), Step::Return { limit })
+        Step::Deadline => {
+            pool.change(|state| state.is_past_deadline = true);
+            // Count from now, so that the executor and the queue have their time even after a pause of the process.
+            // The requests go before the jobs, or the queue would reserve the returned jobs for them.
+            Backstop::Due(after(pool, now, HEAD_START), Step::Withdraw { from: 0, deadline: now })
         }
-        Step::Return { limit } => {
-            // First, or the queue would reserve the returned jobs for these requests.
-            withdraw_requests(pool);
+        Step::Return { from, deadline } => {
+            let to = from + BATCH;
+            pool.change(|state| (from..to).for_each(|slot| state.interrupt(slot)));
             return_jobs(pool);
-            Backstop::Due(limit, Step::Publish)
+            // A supervisor that has blocked halfway may have left more than a batch.
+            if to < slots || pool.change(|state| !state.interrupted.is_empty()) {
+                return ControlFlow::Break(Step::Return { from: to, deadline });
+            }
+            Backstop::Due(after(pool, deadline, CLEANUP_LIMIT + HEAD_START), Step::Publish)
         }
         Step::Publish => {
-            pool.count_returns(&mut Context::from_waker(Waker::noop()));
+            count_last_returns(pool);
+            if pool.change(|state| !state.returns.is_empty()) {
+                return ControlFlow::Break(Step::Publish);
+            }
             pool.change(State::publish_result);
             Backstop::Off
         }
-    }
+    };
+    ControlFlow::Continue(next)
 }
 
-fn withdraw_requests<T: Send + Sync + 'static, K: Key>(pool: &Pool<T, K>) {
+fn withdraw_requests<T: Send + Sync + 'static, K: Key>(pool: &Pool<T, K>, slots: Range<usize>) {
     let mut requests = Vec::new();
-    pool.change(|state| {
-        for (_, slot) in &mut state.slots {
-            requests.extend(slot.request.take());
+    let backend = pool.change(|state| {
+        for slot in slots {
+            requests.extend(state.slots.get_mut(slot).and_then(|slot| slot.request.take()));
         }
+        // Their workers may exit from now on. A request would then be the last owner of the backend, and of its jobs.
+        if requests.is_empty() { None } else { state.backend.upgrade() }
     });
     for request in requests {
         panics::catch(|| drop(request));
     }
+    if let Some(backend) = backend {
+        pool.change(|state| state.errands.push_back(Box::new(move |_| drop(backend))));
+    }
 }
 
+/// Ends the claims of a batch of interrupted jobs.
 fn return_jobs<T: Send + Sync + 'static, K: Key>(pool: &Pool<T, K>) {
-    while let Some(job) = pool.change(|state| state.interrupted.pop_front()) {
+    for _ in 0..BATCH {
+        let Some(job) = pool.change(|state| state.interrupted.pop_front()) else { return };
         let unpublished = job.claim().take_requests();
         let confirmation = panics::catch(|| job.claim().end(Ending::With(Outcome::Return)));
-        pool.change(|state| {
-            state.errands.push_back(Box::new(move |_| drop(unpublished)));
-            match confirmation {
-                Some(confirmation) => state.returns.push((job, confirmation)),
-                // The backend has panicked, so the job stays unconfirmed.
-                None => state.errands.push_back(Box::new(move |pool| pool.dispose(job))),
-            }
-        });
+        pool.change(|state| state.errands.push_back(Box::new(move |_| drop(unpublished))));
+        let Some(confirmation) = confirmation else {
+            // The backend has panicked, so the job stays unconfirmed.
+            pool.change(|state| state.errands.push_back(Box::new(move |pool| pool.dispose(job))));
+            continue;
+        };
+        // Count it now if possible, as `Publish` has little time.
+        let cx = &mut Context::from_waker(Waker::noop());
+        if let Some(pending) = pool.count_return((job, confirmation), cx) {
+            pool.change(|state| state.returns.push(pending));
+        }
+    }
+}
+
+/// Counts a batch of returns. Those that are still pending stay unconfirmed.
+fn count_last_returns<T: Send + Sync + 'static, K: Key>(pool: &Pool<T, K>) {
+    for _ in 0..BATCH {
+        let Some(returned) = pool.change(|state| state.returns.pop()) else { return };
+        let cx = &mut Context::from_waker(Waker::noop());
+        if let Some(pending) = pool.count_return(returned, cx) {
+            pool.change(|state| state.errands.push_back(Box::new(move |_| drop(pending))));
+        }
     }
 }

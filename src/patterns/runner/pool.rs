@@ -29,22 +29,23 @@ use crate::key::Key;
 use crate::leases::Reply;
 use crate::patterns::lifo;
 use crate::patterns::next_error::NextError;
-use crate::sync::std_arc::Arc;
-use crate::sync::wake::weak_waker;
+use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::{Lock, panics};
-use crate::threads::log;
-use crate::threads::{Errand, PATIENCE, RunError, ThreadSupervisor, Watchdog};
+use crate::threads::{Errand, PATIENCE, RunError, ThreadSupervisor, Watchdog, destructors, log};
 use crate::timers::{Sleep, Timebase, Timer};
 
 /// So many workers keep a distant queue busy. Beyond that, there are twice as many as have a job.
 const PIPELINE_DEPTH: usize = 64;
 /// How long a stopping runner waits for the queue's confirmations and for cancelled tasks to be dropped. The reply is
-/// promised within two seconds, and timers and wake-ups may be late.
+/// promised within two seconds, and the backstop, timers and wake-ups come later.
 pub(super) const CLEANUP_LIMIT: Duration = Duration::from_millis(1800);
 
 /// A backend's `next`, with its types erased.
-pub(super) type Source<T, K> = Arc<dyn Fn(bool) -> NextJob<T, K> + Send + Sync>;
+type Next<T, K> = dyn Fn(bool) -> NextJob<T, K> + Send + Sync;
+pub(super) type Source<T, K> = Arc<Next<T, K>>;
 pub(super) type NextJob<T, K> = Pin<Box<dyn Future<Output = Result<Job<T, K>, NextError>> + Send>>;
+/// A job that was returned to the queue, and the reply that confirms it.
+type Return<T, K> = (Job<T, K>, Confirmation);
 type OnFailure<K> = Box<dyn Fn(Failure<'_, K>) + Send + Sync>;
 /// User code that only the supervisor may run or delegate.
 type PendingErrand<T, K> = Box<dyn FnOnce(&Pool<T, K>) + Send>;
@@ -59,7 +60,7 @@ pub(super) struct Settings<K> {
     pub(super) on_failure: OnFailure<K>,
     /// The queue's clock.
     pub(super) time: Arc<dyn Timebase>,
-    /// Claiming a ready job takes no round trip, and the backend needs no runtime.
+    /// Claiming a ready job takes no round trip.
     pub(super) is_in_process: bool,
 }
 
@@ -105,12 +106,12 @@ pub(super) enum Backstop {
     InStep,
 }
 
-/// A step of the backstop, with the tick of a later one.
+/// A step of the backstop. `from` is the first slot of its next batch, and `deadline` is a tick.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Step {
-    Withdraw { deadline: u64 },
-    Interrupt,
-    Return { limit: u64 },
+    Withdraw { from: usize, deadline: u64 },
+    Deadline,
+    Return { from: usize, deadline: u64 },
     Publish,
 }
 
@@ -139,6 +140,8 @@ pub(super) struct Slot<T, K> {
 pub(super) struct State<T, K> {
     /// `None` once the runner has stopped claiming.
     pub(super) source: Option<Source<T, K>>,
+    /// The same, for as long as a worker has it.
+    pub(super) backend: Weak<Next<T, K>>,
     pub(super) slots: Slab<Slot<T, K>>,
     /// The number of workers that are busy and not abandoned.
     pub(super) busy: usize,
@@ -156,13 +159,15 @@ pub(super) struct State<T, K> {
     /// Jobs that were taken from their workers at the deadline. Whoever takes one from here returns it to the queue.
     pub(super) interrupted: VecDeque<Job<T, K>>,
     /// Jobs that were returned to the queue, until that confirms it.
-    pub(super) returns: Vec<(Job<T, K>, Confirmation)>,
+    pub(super) returns: Vec<Return<T, K>>,
     /// Failed attempts that the backend has reported, for the supervisor to pass on.
     pub(super) failures: Vec<(K, u32, String)>,
     /// The reports and destructors that returned jobs have left.
     pub(super) errands: VecDeque<PendingErrand<T, K>>,
     /// The shutdown deadline, until the supervisor picks it up.
     pub(super) deadline: Option<Reply<()>>,
+    /// The backstop has seen the deadline pass. A task then [interrupts](Self::interrupt) its job instead of ending it.
+    pub(super) is_past_deadline: bool,
     pub(super) backstop: Backstop,
     pub(super) backstop_timer: Timer,
     pub(super) summary: Summary,
@@ -231,18 +236,11 @@ impl<T, K> State<T, K> {
         self.take_job(slot)
     }
 
-    /// Abandons the workers that have a job, and lists their jobs as [interrupted](Self::interrupted).
-    pub(super) fn interrupt_jobs(&mut self) {
-        let mut running = Vec::new();
-        for (index, slot) in &self.slots {
-            if slot.job.is_some() {
-                running.push(index);
-            }
-        }
-        for slot in running {
-            if let Some(job) = self.abandon(slot) {
-                self.interrupted.push_back(job);
-            }
+    /// If the worker in a slot has a job, abandons it, and lists the job as [interrupted](Self::interrupted).
+    pub(super) fn interrupt(&mut self, slot: usize) {
+        if self.slots.get(slot).is_some_and(|slot| slot.job.is_some()) {
+            let job = self.abandon(slot);
+            self.interrupted.extend(job);
         }
     }
 
@@ -292,6 +290,7 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
         threads: Option<Arc<ThreadSupervisor>>,
     ) -> Arc<Self> {
         let state = Lock::new(State {
+            backend: Arc::downgrade(&source),
             source: Some(source),
             slots: Slab::new(),
             busy: 0,
@@ -306,6 +305,7 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
             failures: Vec::new(),
             errands: VecDeque::new(),
             deadline: None,
+            is_past_deadline: false,
             backstop: Backstop::Off,
             backstop_timer: Timer::default(),
             summary: Summary::default(),
@@ -407,28 +407,28 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
         }
     }
 
-    /// Counts the returns that the queue has confirmed. Their reports and destructors become [errands](State::errands).
-    pub(super) fn count_returns(&self, cx: &mut Context<'_>) {
-        for (job, mut confirmation) in self.change(|state| mem::take(&mut state.returns)) {
-            let tally = match panics::catch(|| Pin::new(&mut confirmation).poll(cx)) {
-                Some(Poll::Pending) => {
-                    self.change(|state| state.returns.push((job, confirmation)));
-                    continue;
-                }
-                Some(Poll::Ready(result)) => {
-                    result.map_or_else(Tally::Failed, |()| Tally::Returned)
-                }
-                None => Tally::Unconfirmed("returning the job panicked".into()),
-            };
-            self.change(|state| {
-                state.tally(&tally);
-                state.errands.push_back(Box::new(move |pool| {
-                    pool.report_attempt(&job, &tally);
-                    drop(confirmation);
-                    pool.dispose(job);
-                }));
-            });
-        }
+    /// Counts a return, or gives it back if it is still pending. Its report and its destructors become an
+    /// [errand](State::errands).
+    pub(super) fn count_return(
+        &self,
+        (job, mut confirmation): Return<T, K>,
+        cx: &mut Context<'_>,
+    ) -> Option<Return<T, K>> {
+        let tally = match panics::catch(|| Pin::new(&mut confirmation).poll(cx)) {
+            Some(Poll::Pending) => return Some((job, confirmation)),
+            Some(Poll::Ready(result)) => result.map_or_else(Tally::Failed, |()| Tally::Returned),
+            None => Tally::Unconfirmed("returning the job panicked".into()),
+        };
+        self.change(|state| {
+            state.tally(&tally);
+            state.errands.push_back(Box::new(move |pool| {
+                pool.report_attempt(&job, &tally);
+                // This may drop the queue.
+                panics::catch(|| drop(confirmation));
+                pool.dispose(job);
+            }));
+        });
+        None
     }
 
     /// Returns the backend's callback. It leaves `on_failure` to the supervisor, as the caller may be renewing leases.
@@ -487,9 +487,27 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
         }
     }
 
+    /// Returns a waker that calls `act`, and never drops the pool's jobs or callback on the sweeper.
+    pub(super) fn waker(
+        self: &Arc<Self>,
+        act: impl Fn(&Arc<Self>) + Send + Sync + 'static,
+    ) -> Waker {
+        destructors::weak_waker(Arc::downgrade(self), act, Self::drop_leftovers)
+    }
+
+    /// Drops the pool's jobs one at a time, as a second panic during an unwind would abort.
+    fn drop_leftovers(self) {
+        while let Some(errand) = self.change(|state| state.errands.pop_front()) {
+            panics::catch(|| drop(errand));
+        }
+        while let Some(returned) = self.change(|state| state.returns.pop()) {
+            panics::catch(|| drop(returned));
+        }
+    }
+
     /// Returns a waker that makes the supervisor check the lease in a slot.
     pub(super) fn alarm(self: &Arc<Self>, slot: usize) -> Waker {
-        weak_waker(Arc::downgrade(self), move |pool| {
+        self.waker(move |pool| {
             pool.change(|state| {
                 state.alarms.push(slot);
                 state.wake_supervisor();

@@ -49,9 +49,9 @@ impl Running {
     /// seconds after the deadline. If the database does not respond, it comes then or when all claims have lapsed,
     /// whichever is first, and counts the jobs as [unconfirmed](Summary::unconfirmed).
     ///
-    /// That also holds if handlers block every thread of the executor: the sweeper then returns the jobs and completes
-    /// the reply. To receive it, wait on a thread that the executor does not need. The cancelled handlers are dropped when the
-    /// executor resumes.
+    /// That also holds if handlers block every thread of the executor. The sweeper returns the jobs that are left 100 ms
+    /// after the deadline, and completes the reply. To receive it, wait on a thread that the executor does not need. The
+    /// cancelled handlers and their jobs are dropped when the executor resumes.
     ///
     /// # Errors
     ///

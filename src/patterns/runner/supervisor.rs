@@ -7,7 +7,7 @@
 use core::future::poll_fn;
 use core::mem;
 use core::pin::Pin;
-use core::task::{Context, Poll};
+use core::task::{Context, Poll, Waker};
 use std::io;
 use std::time::Instant;
 
@@ -191,7 +191,11 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
 
     /// Counts the returns that the queue has confirmed, and passes on the failures that it has reported.
     fn report(&mut self, cx: &mut Context<'_>) {
-        self.pool.count_returns(cx);
+        for returned in self.pool.change(|state| mem::take(&mut state.returns)) {
+            if let Some(pending) = self.pool.count_return(returned, cx) {
+                self.pool.change(|state| state.returns.push(pending));
+            }
+        }
         self.run_errands();
         for (key, attempt, error) in self.pool.change(|state| mem::take(&mut state.failures)) {
             let pool = self.pool.clone();
@@ -210,10 +214,11 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
 
     /// Returns the running jobs to the queue, and waits a limited time for that to take effect.
     async fn clean_up(&mut self, end: Instant) {
+        // The limit starts first, so that it ends before the backstop's.
+        let mut limit = self.pool.sleep(CLEANUP_LIMIT);
+        let has_threads = self.pool.threads.is_some();
         self.pool.stop(None);
         self.return_jobs();
-        let (has_threads, mut limit) =
-            (self.pool.threads.is_some(), self.pool.sleep(CLEANUP_LIMIT));
         self.flush(Errand::Notify, end);
         poll_fn(|cx| {
             self.listen(cx, |_| ());
@@ -240,7 +245,8 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
     }
 
     fn return_jobs(&mut self) {
-        self.pool.change(State::interrupt_jobs);
+        self.pool
+            .change(|state| (0..state.slots.capacity()).for_each(|slot| state.interrupt(slot)));
         // One at a time, so that the backstop finds the others if this task blocks in a destructor.
         while let Some(job) = self.pool.change(|state| state.interrupted.pop_front()) {
             self.give_back(job);
@@ -272,7 +278,8 @@ impl<T: Send + Sync + 'static, K: Key> Drop for Supervisor<T, K> {
         if !self.has_exited {
             self.pool.stop(Some(RunError::Cancelled));
             self.return_jobs();
-            self.run_errands();
+            // A confirmation may own the queue, whose jobs should go while the runtime is still current.
+            self.report(&mut Context::from_waker(Waker::noop()));
         }
         self.pool.change(State::publish_result);
     }

@@ -1,10 +1,10 @@
 //! Deadlines while the executor is blocked, and calls on a job that block in user code.
 
-use std::future::pending;
+use std::future::{pending, poll_fn};
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
-use std::task::Context;
+use std::task::{Context, Poll};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
@@ -13,15 +13,11 @@ use leasehold::runner::backend::{Backend, BackendClaim, Delivery, Outcome};
 use leasehold::runner::{Runner, Running, Summary};
 use leasehold::{Cause, Holder, Lease, Reply};
 
-use super::{Executor, Job, Work, hang};
+use super::{Executor, GRACE, HEAD_START, Job, LATEST, Work, counts, hang};
 use crate::patterns::claims::{Queue, claim};
 use crate::support::channel::{Receiver, Sender, channel};
 use crate::support::hazards::{OnDrop, PATIENCE, Trap, eventually};
 use crate::support::{ALL_TIERS, LIMIT, RECLAIMED, TERM, TICK, Task, World};
-
-const GRACE: Duration = Duration::from_secs(1);
-/// How long after its deadline a shutdown may reply.
-const LATEST: Duration = Duration::from_secs(2);
 
 /// Starts a runner whose handlers return `Ok` once they are polled again, and returns their jobs.
 fn start(runner: Runner<u64, u64>, executor: &mut Executor) -> (Running, Receiver<Job>) {
@@ -37,10 +33,6 @@ fn start(runner: Runner<u64, u64>, executor: &mut Executor) -> (Running, Receive
     (running.unwrap(), jobs)
 }
 
-fn counts(summary: Summary) -> [u64; 4] {
-    [summary.finished, summary.failed, summary.returned, summary.unconfirmed]
-}
-
 #[test]
 fn a_shutdown_returns_the_jobs_and_replies_without_the_executor() {
     for (tier, grace) in ALL_TIERS.into_iter().zip([GRACE, Duration::ZERO].repeat(2)) {
@@ -53,9 +45,10 @@ fn a_shutdown_returns_the_jobs_and_replies_without_the_executor() {
         queue.world.jump(grace);
         assert_eq!(queue.jobs.stats().claimed, 2, "the grace is not cut short");
         queue.world.jump(TICK);
+        queue.world.jump(HEAD_START);
         assert_eq!(queue.jobs.stats().ready, 2);
         assert_eq!(jobs.recv().unwrap().renew().unwrap_err().cause, Cause::Released);
-        queue.world.jump(LATEST - TICK);
+        queue.world.jump(LATEST - HEAD_START - TICK);
         assert_eq!(counts(reply.run().unwrap().unwrap()), [0, 0, 2, 0]);
 
         executor.settle();
@@ -66,11 +59,47 @@ fn a_shutdown_returns_the_jobs_and_replies_without_the_executor() {
 }
 
 #[test]
+fn a_handler_that_resumes_after_the_deadline_finishes_nothing() {
+    // The seed decides whether the supervisor or a worker resumes first.
+    for seed in 0..8 {
+        let queue = Queue::with(2);
+        let mut executor = Executor::new(seed);
+        let runner = queue.jobs.runner("ann", TERM).concurrency(2);
+        let (running, _jobs) = start(runner, &mut executor);
+        let mut reply = Task::waiting(running.shutdown(GRACE));
+        queue.world.jump(GRACE + TICK);
+        executor.settle();
+        assert_eq!(counts(reply.run().unwrap().unwrap()), [0, 0, 2, 0], "seed {seed}");
+    }
+}
+
+#[test]
+fn a_handler_that_blocks_across_the_deadline_finishes_nothing() {
+    let queue = Queue::with(1);
+    let mut executor = Executor::new(0);
+    let world = queue.world.clone();
+    let running =
+        queue.jobs.runner("ann", TERM).spawn_tasks(executor.spawner(), move |job: Job| {
+            let world = world.clone();
+            Box::pin(async move {
+                job.stopping().await;
+                world.jump(GRACE + TICK);
+                Ok(())
+            }) as Work
+        });
+    executor.settle();
+    let mut reply = Task::waiting(running.unwrap().shutdown(GRACE));
+    executor.settle();
+    assert_eq!(counts(reply.run().unwrap().unwrap()), [0, 0, 1, 0]);
+}
+
+#[test]
 fn the_jobs_go_back_although_the_reply_is_dropped() {
     let (queue, mut executor) = (Queue::with(1), Executor::new(0));
     let (running, _jobs) = start(queue.jobs.runner("ann", TERM), &mut executor);
     drop(running.shutdown(GRACE));
     queue.world.jump(GRACE + TICK);
+    queue.world.jump(HEAD_START);
     assert_eq!(claim(&queue.worker("bob")).attempt(), 1);
 }
 
@@ -118,7 +147,7 @@ fn callbacks_and_destructors_wait_for_the_executor() {
 #[test]
 fn a_supervisor_that_blocks_in_a_destructor_delays_no_other_job() {
     let (world, (give, given)) = (World::new(), channel());
-    let (runner, ends) = logging_runner(&world);
+    let (runner, ends) = logging_runner(&world, Confirms::AtOnce);
     let (value, trap) = Trap::new();
     let (resume, resumed) = channel::<()>();
     let executor = thread::spawn(move || {
@@ -147,13 +176,20 @@ fn a_supervisor_that_blocks_in_a_destructor_delays_no_other_job() {
     executor.join().unwrap();
 }
 
-/// A backend that always has a job, and tells on which thread each claim ends.
-struct Logging(Holder<u64>, AtomicU64, Sender<ThreadId>);
-struct Logged(Lease<u64>, Sender<ThreadId>);
+#[derive(Clone, Copy, PartialEq)]
+enum Confirms {
+    AtOnce,
+    Never,
+}
 
-fn logging_runner(world: &World) -> (Runner<u64, u64>, Receiver<ThreadId>) {
+/// A backend that always has a job, and tells on which thread each claim ends, or a pending reply is polled.
+struct Logging(Holder<u64>, AtomicU64, Sender<ThreadId>, Confirms);
+struct Logged(Lease<u64>, Sender<ThreadId>, Confirms);
+
+fn logging_runner(world: &World, confirms: Confirms) -> (Runner<u64, u64>, Receiver<ThreadId>) {
     let (ended, ends) = channel();
-    (Runner::new(Logging(world.holder("ann"), 0.into(), ended), &world.leases, TERM), ends)
+    let backend = Logging(world.holder("ann"), 0.into(), ended, confirms);
+    (Runner::new(backend, &world.leases, TERM), ends)
 }
 
 impl Backend for Logging {
@@ -163,7 +199,7 @@ impl Backend for Logging {
 
     async fn next(&self, _: bool) -> Result<Delivery<u64, u64, Logged>, NextError> {
         let key = self.1.fetch_add(1, SeqCst);
-        let claim = Logged(self.0.acquire(key).await.unwrap(), self.2.clone());
+        let claim = Logged(self.0.acquire(key).await.unwrap(), self.2.clone(), self.3);
         Ok(Delivery::new(key, Arc::new(key), claim))
     }
 }
@@ -180,7 +216,14 @@ impl BackendClaim for Logged {
     fn end(self, outcome: Outcome) -> Reply<Result<(), String>> {
         assert_eq!(outcome, Outcome::Return);
         self.1.send(thread::current().id()).unwrap();
-        Reply::new(async { Ok(()) })
+        let Self(_, polled, confirms) = self;
+        Reply::new(poll_fn(move |_| {
+            if confirms == Confirms::AtOnce {
+                return Poll::Ready(Ok(()));
+            }
+            polled.send(thread::current().id()).unwrap();
+            Poll::Pending
+        }))
     }
 }
 
@@ -189,7 +232,7 @@ impl BackendClaim for Logged {
 fn the_sweeper_calls_another_backend_only_if_the_executor_does_not() {
     for is_blocked in [false, true] {
         let (world, mut executor) = (World::new(), Executor::new(0));
-        let (runner, ends) = logging_runner(&world);
+        let (runner, ends) = logging_runner(&world, Confirms::AtOnce);
         let (running, _jobs) = start(runner, &mut executor);
         let mut reply = Task::waiting(running.shutdown(GRACE));
         let sweeper = world.clone();
@@ -198,6 +241,28 @@ fn the_sweeper_calls_another_backend_only_if_the_executor_does_not() {
         executor.settle();
         assert_eq!(ends.try_recv().unwrap() != thread::current().id(), is_blocked);
         assert_eq!(counts(reply.run().unwrap().unwrap()), [0, 0, 1, 0]);
+    }
+}
+
+#[test]
+fn the_sweeper_polls_an_unconfirmed_return_only_if_the_executor_does_not() {
+    for is_blocked in [false, true] {
+        let world = World::new();
+        let mut executor = Executor::new(0);
+        let (runner, calls) = logging_runner(&world, Confirms::Never);
+        let (running, _jobs) = start(runner, &mut executor);
+        let mut reply = Task::waiting(running.shutdown(GRACE));
+        world.jump(GRACE + TICK);
+        executor.settle();
+        for _ in 0..LATEST.div_duration_f64(HEAD_START / 2) as u32 {
+            let sweeper = world.clone();
+            thread::spawn(move || sweeper.jump(HEAD_START / 2)).join().unwrap();
+            if !is_blocked {
+                executor.settle();
+            }
+        }
+        assert_eq!(calls.try_iter().any(|id| id != thread::current().id()), is_blocked);
+        assert_eq!(counts(reply.run().unwrap().unwrap()), [0, 0, 0, 1]);
     }
 }
 

@@ -5,17 +5,25 @@ mod blocked;
 mod faults;
 mod handlers;
 mod simulation;
+mod sweeper;
 mod tasks;
 mod threads;
 mod waits;
 
 use std::pin::Pin;
+use std::time::Duration;
 
 use fastrand::Rng;
-use leasehold::runner;
+use leasehold::runner::{self, Summary};
 
 use crate::support::Task;
 use crate::support::channel::{Receiver, Sender, channel};
+
+const GRACE: Duration = Duration::from_secs(1);
+/// How long the sweeper leaves a step of a shutdown to the executor.
+const HEAD_START: Duration = Duration::from_millis(100);
+/// How long after its deadline a shutdown may reply.
+const LATEST: Duration = Duration::from_secs(2);
 
 type Job = runner::Job<u64, u64>;
 type Boxed = Box<dyn std::error::Error + Send + Sync>;
@@ -28,6 +36,10 @@ fn hang(_: Job) -> Work {
 
 fn fail(_: Job) -> Work {
     Box::pin(async { Err("failed".into()) })
+}
+
+fn counts(summary: Summary) -> [u64; 4] {
+    [summary.finished, summary.failed, summary.returned, summary.unconfirmed]
 }
 
 /// Polls tasks only when they were woken, in a seeded random order.
