@@ -18,7 +18,9 @@ use crate::monitor::stats::Stats;
 /// It uses the metric names of [`Stats::iter`], with the reporter's name as the label `leases`. The manual has
 /// the [exporter settings](crate::docs::metrics#tracing-and-other-exporters) that its Prometheus alerts need.
 ///
-/// Keep one reporter for each name: a new one records all histogram samples again.
+/// Keep one reporter for each name: a new one records all histogram samples again. If you replace the `Leases` or the
+/// queue, keep the reporter. Like Prometheus, it takes a counter that has fallen to have restarted from zero, and adds its
+/// new counts. So report the snapshots of one source, in the order in which they were taken.
 ///
 /// # Example
 ///
@@ -37,6 +39,26 @@ pub struct Reporter {
     leases: String,
     /// What was reported of each histogram. Its recorder takes single values, so each report adds the new ones.
     reported: HashMap<&'static str, [u64; BUCKETS]>,
+    /// By name and cause. The recorder ignores a value that is lower than the last.
+    counters: HashMap<(&'static str, Option<&'static str>), Total>,
+}
+
+/// The sum of a counter over its restarts.
+#[derive(Debug, Default)]
+struct Total {
+    before_restart: u64,
+    latest: u64,
+}
+
+impl Total {
+    /// Takes the counter's current value, and returns the sum.
+    fn update(&mut self, count: u64) -> u64 {
+        if count < self.latest {
+            self.before_restart = self.before_restart.saturating_add(self.latest);
+        }
+        self.latest = count;
+        self.before_restart.saturating_add(count)
+    }
 }
 
 impl Reporter {
@@ -47,7 +69,7 @@ impl Reporter {
     /// See [`Reporter`].
     #[must_use]
     pub fn new(leases: impl Into<String>) -> Self {
-        Self { leases: leases.into(), reported: HashMap::new() }
+        Self { leases: leases.into(), reported: HashMap::new(), counters: HashMap::new() }
     }
 
     /// Returns the histogram bucket bounds in seconds, for configuring an exporter.
@@ -92,7 +114,8 @@ impl Reporter {
         match figure.value {
             Value::Counter(count) => {
                 describe_counter!(name, unit, description);
-                counter!(name, labels).absolute(count);
+                let total = self.counters.entry((name, figure.cause)).or_default();
+                counter!(name, labels).absolute(total.update(count));
             }
             Value::Gauge(now) => {
                 describe_gauge!(name, unit, description);
@@ -109,6 +132,10 @@ impl Reporter {
     fn add(&mut self, name: &'static str, labels: Vec<Label>, durations: &Histogram) {
         let histogram = histogram!(name, labels);
         let reported = self.reported.entry(name).or_insert([0; BUCKETS]);
+        if durations.counts().into_iter().zip(*reported).any(|(count, reported)| count < reported) {
+            // The histogram has restarted, so all its samples are new.
+            *reported = [0; BUCKETS];
+        }
         // Those beyond the last bound are recorded by the next one.
         let bounds = Self::buckets().into_iter().chain([10_000.0]);
         for ((bound, count), reported) in bounds.zip(durations.counts()).zip(reported) {

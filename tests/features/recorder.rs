@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use leasehold::metrics::{QueueMetrics, Reporter};
+use leasehold::metrics::{QueueMetrics, Reporter, Stats};
 use metrics::{
     Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit,
 };
@@ -104,4 +104,43 @@ fn a_queue_is_reported_with_its_name_and_states() {
     metrics::with_local_recorder(&kept, || Reporter::new("mails").report_queue(&queue));
     assert_eq!(f64::from_bits(kept.value("leasehold.queue.jobs queue=mails state=delayed")), 2.0);
     assert_eq!(kept.value("leasehold.queue.retries queue=mails"), 3);
+}
+
+#[test]
+fn the_counters_keep_rising_when_their_source_is_replaced() {
+    let kept = Kept::default();
+    let mut reporter = Reporter::new("jobs");
+    let mut stats = Stats::default();
+    let mut queue = QueueMetrics::default();
+    stats.releases = 9;
+    for (count, total) in [(5, 5), (0, 5), (1, 6), (2, 7), (2, 7), (1, 8)] {
+        stats.overruns = count;
+        stats.expirations = count;
+        queue.retries = count;
+        metrics::with_local_recorder(&kept, || {
+            reporter.report(&stats);
+            reporter.report_queue(&queue);
+        });
+        assert_eq!(kept.value("leasehold.overruns leases=jobs"), total);
+        assert_eq!(kept.value("leasehold.ends leases=jobs cause=expired"), total);
+        assert_eq!(kept.value("leasehold.ends leases=jobs cause=released"), 9);
+        assert_eq!(kept.value("leasehold.queue.retries queue=jobs"), total);
+    }
+}
+
+#[test]
+fn a_histogram_gets_the_first_samples_of_a_new_source() {
+    let kept = Kept::default();
+    let mut reporter = Reporter::new("jobs");
+    for renewals in [3, 2] {
+        let world = World::new();
+        let mut lease = world.acquire("ann", 1);
+        for _ in 0..renewals {
+            world.pass(TERM / 2);
+            lease.renew().unwrap();
+        }
+        metrics::with_local_recorder(&kept, || reporter.report(&world.leases.stats()));
+    }
+    let durations = kept.durations.lock().unwrap();
+    assert_eq!(durations["leasehold.renewal.remaining leases=jobs"].0.lock().unwrap().len(), 5);
 }
