@@ -51,14 +51,29 @@ std::thread_local! {
     static POSTPONED: RefCell<Vec<Entry>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Queues a line for standard error, with the prefix `leasehold: `. Write errors are ignored.
+/// Queues a line for standard error, [escaped] and with the prefix `leasehold: `. Write errors are ignored.
 pub(crate) fn print(line: String) {
     Log::current().push(Box::new(move || write(&line)));
 }
 
 fn write(line: &str) {
     // One write, so that other processes' output cannot split the line.
-    let _ = io::stderr().write_all(format!("leasehold: {line}\n").as_bytes());
+    let _ = io::stderr().write_all(format!("leasehold: {}\n", escaped(line)).as_bytes());
+}
+
+/// Escapes control characters, so that a user's key, name or error can neither forge a line nor control a terminal.
+///
+/// A field of an event needs this only if it is recorded with `%`. A subscriber escapes those that are strings.
+pub(crate) fn escaped(text: &str) -> String {
+    let mut escaped = String::new();
+    for character in text.chars() {
+        if character.is_control() {
+            escaped += &character.escape_debug().to_string();
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped
 }
 
 /// Runs a closure that calls a subscriber or a logger, and catches its panic. It may be dropped instead, so it must own

@@ -157,7 +157,10 @@ impl ThreadSupervisor {
                 format!("cannot start a `{}` thread, and will retry: {error}", self.settings.name);
             if log::has_subscriber() {
                 #[cfg(feature = "tracing")]
-                log::emit(Box::new(move || tracing::warn!(target: TARGET, "{line}")));
+                log::emit(Box::new(move || {
+                    let line = log::escaped(&line);
+                    tracing::warn!(target: TARGET, "{line}");
+                }));
             } else {
                 log::print(line);
             }

@@ -62,6 +62,19 @@ fn a_locked_standard_error_stops_no_timeout_no_unlock_and_no_exit() {
 }
 
 #[test]
+fn a_key_cannot_forge_a_line_or_control_the_terminal() {
+    if !process::is_child() {
+        let stderr = stderr_of_child();
+        assert_eq!(stderr.lines().count(), 2, "{stderr}");
+        return assert_eq!(stderr.matches(r"key ä\nb\u{1b}[2J ").count(), 2, "{stderr}");
+    }
+    let world = World::new();
+    let lock = KeyedLock::<String>::new().warn_after(TERM).clock_of(&world.leases);
+    let _guard = lock.lock("ä\nb\x1b[2J").wait();
+    world.pass(TERM * 2);
+}
+
+#[test]
 fn a_closed_standard_error_causes_no_panic() {
     if !process::is_child() {
         let mut command = process::this_test();

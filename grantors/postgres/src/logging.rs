@@ -5,7 +5,7 @@ macro_rules! log_at {
     (target: $target:expr, $level:expr, $($format:tt)+) => {{
         let level = $level;
         if level <= log::max_level() {
-            let message = format!($($format)+);
+            let message = $crate::logging::one_line(&format!($($format)+));
             leasehold::__log::emit(Box::new(move || log::log!(target: $target, level, "{message}")));
         }
     }};
@@ -14,3 +14,9 @@ macro_rules! log_at {
     };
 }
 pub(crate) use log_at;
+
+/// Escapes control characters. An error may quote a user's key or item, which must not forge a line.
+pub(crate) fn one_line(message: &str) -> String {
+    let plain = |it: char| if it.is_control() { it.escape_debug().to_string() } else { it.into() };
+    message.chars().map(plain).collect()
+}

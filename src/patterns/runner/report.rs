@@ -2,6 +2,8 @@
 
 use core::fmt;
 
+use crate::threads::log::escaped;
+
 /// What a runner did between its start and its end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -19,6 +21,8 @@ pub struct Summary {
 }
 
 /// A failure that the runner handles itself. Passed to [`Runner::on_failure`](super::Runner::on_failure).
+///
+/// It displays as one line for a log, with the control characters of the error escaped.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Failure<'a, K = String> {
@@ -45,9 +49,9 @@ impl<K: fmt::Debug> fmt::Display for Failure<'_, K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Attempt { key, attempt, error } => {
-                write!(f, "attempt {attempt} at job {key:?} failed: {error}")
+                write!(f, "attempt {attempt} at job {key:?} failed: {}", escaped(error))
             }
-            Self::Runner { error } => write!(f, "the job runner will retry: {error}"),
+            Self::Runner { error } => write!(f, "the job runner will retry: {}", escaped(error)),
         }
     }
 }

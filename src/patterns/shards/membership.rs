@@ -132,6 +132,7 @@ impl Identity {
         self.inbox.reject(error);
         #[cfg(feature = "tracing")]
         crate::threads::log::emit(Box::new(move || {
+            let text = crate::threads::log::escaped(&text);
             tracing::error!(target: "leasehold", holder, error = %text, "a member was rejected");
         }));
     }

@@ -10,7 +10,7 @@ use leasehold::runner::backend::{Backend, BackendClaim, Delivery, Outcome};
 use leasehold::runner::{RunError, Runner};
 use leasehold::{Holder, Lease, Reply};
 
-use super::{Executor, fail, hang};
+use super::{Executor, Work, fail, hang};
 use crate::patterns::claims::Queue;
 use crate::support::channel::channel;
 use crate::support::{LIMIT, TERM, TICK, Task, World};
@@ -148,6 +148,19 @@ impl BackendClaim for Unconfirmed {
     fn end(self, _: Outcome) -> Reply<Result<(), String>> {
         Reply::new(pending())
     }
+}
+
+#[test]
+fn a_failure_is_displayed_on_one_line() {
+    let queue = Queue::with(1);
+    let mut executor = Executor::new(0);
+    let (report, reports) = channel();
+    let runner =
+        queue.jobs.runner("ann", TERM).on_failure(move |it| _ = report.send(it.to_string()));
+    let fail = |_| Box::pin(async { Err("a\nb\x1b".into()) }) as Work;
+    let _running = runner.spawn_tasks(executor.spawner(), fail).unwrap();
+    executor.settle();
+    assert_eq!(reports.try_recv().unwrap(), r"attempt 1 at job 1 failed: a\nb\u{1b}");
 }
 
 #[test]
