@@ -2,11 +2,12 @@
 //!
 //! - `stats`, `histogram`, `figures`: what has happened so far, in numbers; `text`, `reporter`: their export to
 //!   monitoring
-//! - `queue`: the metrics of a job queue
+//! - `queue`: the metrics of a job queue; `attempts`: its events
 //! - `recording`: who held what and when, as a picture
 //! - `cycles`: deadlocks
 //! - `pauses`: how long the process did not run, for choosing a term
 
+pub(crate) mod attempts;
 pub(crate) mod cycles;
 pub(crate) mod figures;
 pub(crate) mod histogram;

@@ -77,3 +77,19 @@ fn a_blocked_subscriber_does_not_stall_a_runner_of_tasks() {
         runner.spawn_tasks(move |task| executor.spawn(task), handler).unwrap()
     });
 }
+
+#[test]
+fn a_blocked_subscriber_does_not_stall_a_worker_whose_jobs_fail() {
+    own_process!();
+    let subscriber = Blocking::default();
+    let global = tracing_subscriber::registry().with(subscriber.clone());
+    tracing::subscriber::set_global_default(global).unwrap();
+    let closed = subscriber.gate.write().unwrap();
+
+    let jobs = Claims::from(World::new().table).max_attempts(1);
+    (1..=2).for_each(|key| jobs.push(key, ()).unwrap());
+    let _running = jobs.runner("ann", TERM).spawn_threads(|_| Err("failed")).unwrap();
+    eventually("both jobs are buried", || jobs.stats().buried == 2);
+    drop(closed);
+    eventually("the attempts and burials are logged", || subscriber.events.load(SeqCst) == 4);
+}

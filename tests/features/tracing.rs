@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::task::{Context, Wake, Waker};
 use std::time::{Duration, Instant};
 
-use leasehold::claims::Claims;
+use leasehold::claims::{Claims, PushOptions};
 use leasehold::clock::ManualClock;
 use leasehold::grantor::Timing;
 use leasehold::table::{LeaseTable, Sweeper};
@@ -61,8 +61,10 @@ impl Subscriber for Lines {
     }
 
     fn event(&self, event: &Event<'_>) {
-        self.0.lock().unwrap().push(format!("{} ", event.metadata().level()));
-        event.record(&mut self.clone());
+        // The line is built apart, as the log's thread may add one meanwhile.
+        let mut own = Self(Arc::new(Mutex::new(vec![format!("{} ", event.metadata().level())])));
+        event.record(&mut own);
+        self.0.lock().unwrap().append(&mut own.0.lock().unwrap());
     }
 
     fn record(&self, _: &Id, _: &Record<'_>) {}
@@ -95,6 +97,20 @@ fn events(run: impl FnOnce(&World)) -> Vec<String> {
     tracing::subscriber::with_default(lines.clone(), || run(&World::new()));
     let lines = lines.0.lock().unwrap();
     lines.clone()
+}
+
+/// Returns the events of all threads in sorted order, once the log has written them. It sets the global subscriber.
+fn queued_events(run: impl FnOnce(&World)) -> Vec<String> {
+    let lines = Lines::default();
+    tracing::subscriber::set_global_default(lines.clone()).unwrap();
+    run(&World::new());
+    let (written, is_written) = mpsc::channel();
+    leasehold::__log::never_block();
+    leasehold::__log::emit(Box::new(move || written.send(()).unwrap()));
+    is_written.recv_timeout(PATIENCE).unwrap();
+    let mut lines = lines.0.lock().unwrap().clone();
+    lines.sort();
+    lines
 }
 
 #[test]
@@ -158,15 +174,62 @@ fn a_remote_lease_is_named_when_its_worker_hangs_or_its_promise_runs_out() {
 
 #[test]
 fn a_worker_that_hangs_with_an_item_is_named_although_no_other_worker_comes() {
-    let events = events(|world| {
-        let jobs = Claims::from(world.table.clone());
+    own_process!();
+    let events = queued_events(|world| {
+        let jobs = Claims::from(world.table.clone()).max_attempts(1);
         jobs.push(1, "report").unwrap();
         std::mem::forget(jobs.worker("ann", TERM).next().wait().unwrap());
         world.jump(RECLAIMED);
         world.jump(TICK);
         world.jump(TICK);
     });
-    assert_eq!(events, [r#"WARN a lease expired: holder="ann" key="1""#]);
+    let fields = r#"key="1" attempt=1 error="the worker lost its lease: it was not renewed within its term""#;
+    let mut expected = [
+        r#"WARN a lease expired: holder="ann" key="1""#.to_owned(),
+        format!("INFO an attempt at a job failed: {fields}"),
+        format!("WARN a job was buried: {fields}"),
+    ];
+    expected.sort();
+    assert_eq!(events, expected);
+}
+
+#[test]
+fn each_failed_attempt_of_a_runner_and_its_burial_are_emitted() {
+    own_process!();
+    let events = queued_events(|world| {
+        let jobs = Claims::<u64, &str>::from(world.table.clone()).max_attempts(2);
+        for (key, item) in [(1, "fails"), (2, "is invalid"), (3, "succeeds")] {
+            jobs.push(key, item).unwrap();
+        }
+        let runner = jobs.runner("ann", TERM).backoff(Duration::ZERO..=Duration::ZERO);
+        let running = runner.until_empty().spawn_threads(|job| match *job.item() {
+            "fails" => Err("no\nluck"),
+            "is invalid" => Err(job.permanent("invalid")),
+            _ => Ok(()),
+        });
+        running.unwrap().wait().unwrap();
+    });
+    let expected = [
+        r#"INFO an attempt at a job failed: key="1" attempt=1 error="no\nluck""#,
+        r#"INFO an attempt at a job failed: key="1" attempt=2 error="no\nluck""#,
+        r#"INFO an attempt at a job failed: key="2" attempt=1 error="invalid""#,
+        r#"WARN a job was buried: key="1" attempt=2 error="no\nluck""#,
+        r#"WARN a job was buried: key="2" attempt=1 error="invalid""#,
+    ];
+    assert_eq!(events, expected);
+}
+
+#[test]
+fn a_failed_attempt_that_a_rerun_supersedes_is_no_burial() {
+    own_process!();
+    let events = queued_events(|world| {
+        let jobs = Claims::from(world.table.clone());
+        jobs.push(1, "old").unwrap();
+        let job = jobs.worker("ann", TERM).next().wait().unwrap();
+        jobs.push_with(1, "new", PushOptions::new().rerun()).unwrap();
+        job.bury("invalid").unwrap();
+    });
+    assert_eq!(events, [r#"INFO an attempt at a job failed: key="1" attempt=1 error="invalid""#]);
 }
 
 #[test]

@@ -47,6 +47,8 @@ mod push;
 mod queue;
 mod shared;
 mod state;
+#[cfg(feature = "tracing")]
+mod unlogged;
 mod worker;
 
 pub use super::next_error::NextError;

@@ -146,12 +146,18 @@ impl<K: Key, T> Shared<K, T> {
     fn serve(&self, mut state: impl DerefMut<Target = State<K, T>>) {
         state.serve();
         let (wakes, replaced) = state.take_deferred();
+        #[cfg(feature = "tracing")]
+        let unlogged = core::mem::take(&mut state.unlogged);
         if let Some(at) = state.next_timer() {
             state.timer.set(self.leases.timebase(), at, || self.on_timer.clone());
         }
         drop(state);
         if !wakes.is_empty() {
             lifo::wake(wakes);
+        }
+        #[cfg(feature = "tracing")]
+        for attempt in unlogged {
+            attempt.emit();
         }
         for item in replaced {
             // This thread may be claiming an unrelated item.

@@ -41,6 +41,8 @@ use super::entry::{ClaimId, Entry, Item, Outcome, Stage};
 use super::groups::{Group, Groups};
 use super::item::Stats;
 use super::line::{GroupLines, ProducerLine, WorkerLine};
+#[cfg(feature = "tracing")]
+use super::unlogged::Unlogged;
 use crate::clock::TickRate;
 use crate::collections::key_index::{Indexed, KeyIndex};
 use crate::key::Key;
@@ -89,6 +91,9 @@ pub(super) struct State<K: Key, T> {
     wakes: Vec<Waker>,
     /// Items that a rerun has replaced, to be dropped when the lock is free.
     replaced: Vec<Arc<Item<K, T>>>,
+    /// To be emitted when the lock is free.
+    #[cfg(feature = "tracing")]
+    pub(super) unlogged: Vec<Unlogged>,
     pub(super) timer: Timer,
     /// Only the counters are kept up to date.
     totals: QueueMetrics,
@@ -144,6 +149,8 @@ impl<K: Key, T> State<K, T> {
             drains: BTreeMap::new(),
             wakes: Vec::new(),
             replaced: Vec::new(),
+            #[cfg(feature = "tracing")]
+            unlogged: Vec::new(),
             timer: Timer::default(),
             totals: QueueMetrics::default(),
             requests_since_yield: 0,
@@ -177,8 +184,8 @@ impl<K: Key, T> State<K, T> {
         }
     }
 
-    /// Returns whether a change can end by just releasing the lock: nothing waits, and there is nothing to wake, drop or
-    /// schedule.
+    /// Returns whether a change can end by just releasing the lock: nothing waits, and there is nothing to wake, drop, log
+    /// or schedule.
     #[inline(always)]
     pub(super) fn is_quiet(&self) -> bool {
         // All are nearly always empty, so one branch is cheaper than five.
@@ -187,6 +194,8 @@ impl<K: Key, T> State<K, T> {
             & self.drains.is_empty()
             & self.wakes.is_empty()
             & self.replaced.is_empty();
+        #[cfg(feature = "tracing")]
+        let is_idle = is_idle & self.unlogged.is_empty();
         is_idle && self.dues.first().is_none_or(|(due, _)| due >= self.timer.tick())
     }
 

@@ -85,7 +85,8 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
     }
 
     /// Sets a callback for logging failures (default: none). It runs on the runner's threads or tasks, and must not
-    /// block.
+    /// block. With the feature `tracing`, the queue also emits [events](crate::docs::metrics#tracing-and-other-exporters)
+    /// for failed attempts and burials.
     pub fn on_failure(mut self, report: impl Fn(Failure<'_, K>) + Send + Sync + 'static) -> Self {
         self.settings.on_failure = Box::new(report);
         self

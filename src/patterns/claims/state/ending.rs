@@ -5,6 +5,8 @@ use crate::key::Key;
 use crate::leases::{Cause, Watch};
 use crate::patterns::claims::claimed::Claimed;
 use crate::patterns::claims::entry::{ClaimId, Entry, Failures, Item, Outcome, Stage};
+#[cfg(feature = "tracing")]
+use crate::patterns::claims::unlogged::Unlogged;
 use crate::sync::std_arc::Arc;
 
 /// What is left of an item that was finished, for the caller to drop.
@@ -57,6 +59,8 @@ impl<K: Key, T> State<K, T> {
         let Claimed { is_in_batch, delay_if_lost, .. } = *self.claimed(id)?;
         let id = id.entry;
         let stage = self.leave_stage(id);
+        #[cfg(feature = "tracing")]
+        self.unlogged.extend(Unlogged::new(&self.entries[id], &outcome));
         if let Some((item, ready_at)) = self.reruns.remove(&id) {
             self.totals.finished += u64::from(matches!(outcome, Outcome::Finished));
             // The newer item supersedes this one, whatever the outcome.
@@ -96,6 +100,11 @@ impl<K: Key, T> State<K, T> {
         let count = entry.attempts().saturating_add(1);
         entry.failures = Some(Arc::new(Failures { count, last_error }));
         entry.drops = 0;
+        // The caller has just listed this attempt.
+        #[cfg(feature = "tracing")]
+        if let Some(attempt) = self.unlogged.last_mut() {
+            attempt.is_buried = retry_at.is_none();
+        }
         let Some(retry_at) = retry_at else { return self.bury(id) };
         self.totals.retries += 1;
         self.schedule(id, retry_at);

@@ -1,0 +1,42 @@
+//! The `tracing` events of job queues.
+//!
+//! | event | level | when |
+//! |---|---|---|
+//! | `an attempt at a job failed` | info | its worker returns an error, panics or loses its lease |
+//! | `a job was buried` | warn | that attempt was the last, or its error is permanent |
+//!
+//! They are always queued. Any caller of a queue may be the one that finds a lost claim, and a worker may have woken
+//! others. Neither must wait for a subscriber.
+
+#[cfg(feature = "tracing")]
+use crate::threads::log;
+
+/// The target of the events. Subscribers filter by it, so it does not follow the module's path.
+#[cfg(feature = "tracing")]
+const TARGET: &str = "leasehold::claims";
+
+/// Emits the events of a failed attempt, with the feature `tracing`. The caller holds no lock.
+///
+/// Only a queue in a database has a name, and only some types of keys have a text.
+#[cfg_attr(not(feature = "tracing"), allow(unused_variables))]
+#[inline]
+pub fn failed_attempt(
+    queue: Option<&str>,
+    key: Option<&str>,
+    attempt: u32,
+    error: &str,
+    is_buried: bool,
+) {
+    #[cfg(feature = "tracing")]
+    {
+        let queue = queue.map(str::to_owned);
+        let key = key.map(str::to_owned);
+        let error = error.to_owned();
+        log::enqueue(log::in_current_context(Box::new(move || {
+            tracing::info!(target: TARGET, queue, key, attempt, error, "an attempt at a job failed");
+            if is_buried {
+                tracing::warn!(target: TARGET, queue, key, attempt, error, "a job was buried");
+            }
+        })));
+    }
+}
