@@ -285,6 +285,7 @@ pub mod wheel {
 /// The non-blocking log, for `leasehold-postgres`. Not part of the API.
 #[doc(hidden)]
 pub mod __log {
+    pub use crate::monitor::attempts::failed_attempt;
     pub use crate::threads::log::{emit, never_block};
 }
 

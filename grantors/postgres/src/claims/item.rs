@@ -211,6 +211,15 @@ impl Item {
         self.state().cause.or(watched)
     }
 
+    /// Returns the error of a lost lease, or `None` if the database was at fault. It calls [`cause`](Self::cause).
+    pub(super) fn loss(&self) -> Option<String> {
+        match self.cause() {
+            Some(Cause::Unreachable) if !self.may_be_finished() => None,
+            Some(cause) => Some(format!("the worker lost its lease: {cause}")),
+            None => Some("the worker lost its lease".to_owned()),
+        }
+    }
+
     /// Returns how long the claim is certainly valid in the database.
     pub(super) fn remaining(&self) -> Duration {
         self.state().valid_until.saturating_sub(now())

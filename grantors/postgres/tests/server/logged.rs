@@ -37,6 +37,16 @@ pub(crate) fn lines() -> Vec<String> {
     LINES.lock().unwrap().clone()
 }
 
+/// Waits until the log's thread has written what is queued now.
+pub(crate) fn flush() {
+    let (written, is_written) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        leasehold::__log::never_block();
+        leasehold::__log::emit(Box::new(move || written.send(()).unwrap()));
+    });
+    is_written.recv_timeout(crate::support::DEADLINE).unwrap();
+}
+
 pub(crate) fn start() {
     static STARTED: Once = Once::new();
     STARTED.call_once(|| {

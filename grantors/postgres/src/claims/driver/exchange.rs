@@ -4,7 +4,8 @@ use std::error::Error;
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-use leasehold::{Cause, Token};
+use leasehold::__log::failed_attempt;
+use leasehold::Token;
 use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, ToSql, Type};
 
@@ -205,19 +206,9 @@ impl Exchange {
             }
             Outcome::Buried(error) => ("bury", 0, Some(error.to_string()), is_late()),
             Outcome::Lost(delay, Some(error)) => ("lose", micros(delay), Some(error.into()), false),
-            Outcome::Lost(delay, None) => match item.cause() {
-                Some(Cause::Unreachable) if !item.may_be_finished() => {
-                    ("restore", item.grant().place, None, true)
-                }
-                cause => {
-                    let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
-                    (
-                        "lose",
-                        micros(delay),
-                        Some(format!("the worker lost its lease{cause}")),
-                        false,
-                    )
-                }
+            Outcome::Lost(delay, None) => match item.loss() {
+                Some(error) => ("lose", micros(delay), Some(error), false),
+                None => ("restore", item.grant().place, None, true),
             },
         }
     }
@@ -260,7 +251,9 @@ impl Response {
                 // The server buried an item instead of granting it. Only revision 7 returns its key, which a report needs.
                 if let (Some(key), Some((_, wish))) = (row.try_get(7)?, exchange.asks.first()) {
                     let attempt = row.try_get::<_, i32>(5)?.unsigned_abs().max(1);
-                    wish.reporter.burial(space, key, attempt, row.try_get(9)?);
+                    let error = row.try_get(9)?;
+                    failed_attempt(Some(space), Some(key), attempt, error, true);
+                    wish.reporter.burial(space, key, attempt, error);
                 }
             }
             ("suspect", _) => self.has_suspect = true,

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures_util::future::{Either, select};
+use leasehold::__log::failed_attempt;
 use leasehold::claims::NextError;
 use leasehold::grantor::{Request, Timing};
 use log::Level;
@@ -23,7 +24,7 @@ use super::overflow::{self, Claimer};
 use super::turns::{Limits, Turn};
 use super::updates::Update;
 use crate::claims::error::EndError;
-use crate::claims::item::Outcome;
+use crate::claims::item::{Item, Outcome};
 use crate::driver::exchange::{Failure, shielded};
 use crate::driver::session::Session;
 use crate::driver::sweep::Sweeper;
@@ -339,6 +340,7 @@ impl Driver {
         if let Some(outcome) = applied.filter(|_| !item.is_resolved()) {
             let is_buried = effect == Effect::Buried;
             self.handle.lock(|state| state.updates.record(item.key(), &outcome, is_buried));
+            self.log_if_failed(item, &outcome, is_buried);
         }
         match update.request {
             Some(Request::Renew(renew)) => renew.over(),
@@ -346,6 +348,19 @@ impl Driver {
             _ => {}
         }
         item.resolve(result);
+    }
+
+    /// Emits the events of an outcome that the database has applied, if it has failed the attempt.
+    fn log_if_failed(&self, item: &Item, outcome: &Outcome, is_buried: bool) {
+        let space = Some(&*self.handle.space);
+        let attempt = item.grant().attempt;
+        let log = |error: &str| failed_attempt(space, Some(item.key()), attempt, error, is_buried);
+        match outcome {
+            Outcome::Failed(_, error) | Outcome::Buried(error) => log(error),
+            Outcome::Lost(_, Some(error)) => log(error),
+            Outcome::Lost(_, None) => _ = item.loss().inspect(|error| log(error)),
+            Outcome::Finished | Outcome::Restored | Outcome::Dropped | Outcome::Deferred(_) => {}
+        }
     }
 
     /// Handles a statement that has failed, or whose response is lost.

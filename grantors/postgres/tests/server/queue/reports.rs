@@ -1,5 +1,8 @@
 //! What the queue reports in summaries and logs.
 
+use std::time::Duration;
+
+use leasehold::claims::Claims;
 use leasehold::runner::Job;
 use leasehold_postgres::claims::PushOptions;
 
@@ -61,4 +64,53 @@ async fn a_dead_letter_has_the_cause_of_a_database_error() {
     let errors: Vec<_> =
         jobs.buried().await.unwrap().into_iter().flat_map(|it| it.last_error).collect();
     assert_eq!(errors, ["db error: ERROR: division by zero"; 3]);
+}
+
+#[tokio::test]
+async fn failed_attempts_and_burials_are_logged_as_those_of_the_in_process_queue() {
+    let handler = |job: Job<String>| match job.item().as_str() {
+        "fails" => Err("no luck"),
+        "is invalid" => Err(job.permanent("invalid")),
+        _ => Ok(()),
+    };
+    let no_delay = Duration::ZERO..=Duration::ZERO;
+    let local = Claims::<String, String>::new().max_attempts(2);
+    let remote = server().connect(LONG).name_space("events").claims().await.unwrap();
+    for item in ["fails", "is invalid", "succeeds"] {
+        local.push(format!("local job {item}"), item.to_owned()).unwrap();
+        let options = PushOptions::new().max_attempts(2);
+        remote.push_with(format!("remote job {item}"), item, options).await.unwrap();
+    }
+    for runner in [local.runner("ann", LONG), remote.runner("ann", LONG)] {
+        let running = runner.backoff(no_delay.clone()).until_empty().spawn_threads(handler);
+        assert_eq!(running.unwrap().await.unwrap().failed, 3);
+    }
+
+    // The events reach the logger if `tracing` is enabled with its feature `log`, as in the gate. Otherwise there are none.
+    logged::flush();
+    let events_of = |prefix: &str| {
+        let lines = logged::lines().into_iter();
+        let own = lines.filter(|line| line.starts_with("leasehold") && line.contains(prefix));
+        let plain = own.map(|line| line.replace(prefix, "").replace(r#" queue="events""#, ""));
+        let mut events: Vec<_> = plain.collect();
+        events.sort();
+        events
+    };
+    assert_eq!(events_of("remote job "), events_of("local job "));
+}
+
+#[cfg(feature = "serde")]
+#[tokio::test]
+async fn an_item_that_does_not_decode_cannot_forge_a_line() {
+    #[derive(serde::Deserialize, serde::Serialize)]
+    enum Kind {
+        Known,
+    }
+    let jobs = server().connect(LONG).name_space("forged").claims().await.unwrap();
+    jobs.push("a", r#""forged\n\u001b""#).await.unwrap();
+    assert!(jobs.json::<Kind>().worker("ann", LONG).next().until_empty().await.is_err());
+    logged::flush();
+    let is_burial = |line: &String| line.contains(r#"queue "forged" buries"#);
+    let line = logged::lines().into_iter().find(is_burial).unwrap();
+    assert!(line.contains(r"forged\n\u{1b}"), "{line}");
 }
