@@ -265,6 +265,6 @@ fn a_sweep_returns_a_bounded_number_of_jobs_and_the_deadline_holds() {
     }
     assert_eq!(ready, count);
     queue.world.clock.advance(LATEST - HEAD_START - TICK);
-    queue.world.table.sweep(1).unwrap();
+    assert!(!queue.world.table.sweep(1).unwrap().more);
     assert_eq!(counts(reply.run().unwrap().unwrap()), [0, 0, count as u64, 0]);
 }
