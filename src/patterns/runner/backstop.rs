@@ -30,19 +30,17 @@ const HEAD_START: Duration = Duration::from_millis(100);
 /// The most slots or jobs that a step handles in one sweep, so that other timers fire in between.
 const BATCH: usize = 256;
 
-/// Starts the backstop of a runner that has stopped claiming. The caller takes no step.
-pub(super) fn start<T: Send + Sync + 'static, K: Key>(pool: &Arc<Pool<T, K>>, grace: Duration) {
+/// Returns the first step of a shutdown that begins now.
+pub(super) fn first_step<T, K>(pool: &Pool<T, K>, grace: Duration) -> Backstop {
     let now = pool.settings.time.now();
     // One tick is added, as for the supervisor's own timer.
     let deadline = after(pool, now, grace).saturating_add(1);
     let withdrawal = after(pool, now, HEAD_START);
-    let first = if withdrawal < deadline {
+    if withdrawal < deadline {
         Backstop::Due(withdrawal, Step::Withdraw { from: 0, deadline })
     } else {
         Backstop::Due(deadline, Step::Deadline)
-    };
-    pool.change(|state| state.backstop = first);
-    set_timer(pool);
+    }
 }
 
 /// Returns the tick that comes `time` after `tick`.
@@ -51,27 +49,28 @@ fn after<T, K>(pool: &Pool<T, K>, tick: u64, time: Duration) -> u64 {
 }
 
 /// Sets the timer for the next step. If that is due already, the next sweep takes it.
-fn set_timer<T: Send + Sync + 'static, K: Key>(pool: &Arc<Pool<T, K>>) {
-    pool.change(|state| {
-        state.backstop_timer.clear();
-        if let (Backstop::Due(tick, _), false) = (state.backstop, state.is_done) {
-            state.backstop_timer.set(&pool.settings.time, tick, || pool.waker(advance));
-        }
-    });
+pub(super) fn set_timer<T: Send + Sync + 'static, K: Key>(
+    pool: &Arc<Pool<T, K>>,
+    state: &mut State<T, K>,
+) {
+    state.backstop_timer.clear();
+    if let (Backstop::Due(tick, _), false) = (state.backstop, state.is_done) {
+        state.backstop_timer.set(&pool.settings.time, tick, || pool.waker(advance));
+    }
 }
 
 /// Takes the steps that are due, until one has more than a batch to do.
 fn advance<T: Send + Sync + 'static, K: Key>(pool: &Arc<Pool<T, K>>) {
     loop {
         // Set the timer before reading the clock, as another thread may advance a manual clock and sweep in between.
-        set_timer(pool);
+        pool.change(|state| set_timer(pool, state));
         let now = pool.settings.time.now();
         let Some(step) = pool.change(|state| begin_step(state, now)) else { return };
         match take_step(pool, step, now) {
             ControlFlow::Continue(next) => end_step(pool, next),
             ControlFlow::Break(rest) => {
                 end_step(pool, Backstop::Due(now, rest));
-                return set_timer(pool);
+                return pool.change(|state| set_timer(pool, state));
             }
         }
     }

@@ -101,15 +101,17 @@ impl<T: Send + Sync + 'static, K: Key> Control for Pool<T, K> {
     fn shutdown(self: Arc<Self>, grace: Duration) {
         // A timer waits for the next tick at least, which a manual clock may never reach.
         let deadline = if grace.is_zero() { Reply::new(async {}) } else { self.sleep(grace) };
+        let first_step = self.threads.is_none().then(|| backstop::first_step(&self, grace));
         // No job begins after `stop`, so these are all.
         let (source, jobs): (_, Vec<_>) = self.change(|state| {
             state.deadline = Some(deadline);
+            // Before any waker or destructor runs, as there may be many, and they may block.
+            if let Some(step) = first_step {
+                state.backstop = step;
+                backstop::set_timer(&self, state);
+            }
             (state.stop(), state.slots.iter().filter_map(|(_, slot)| slot.job.clone()).collect())
         });
-        // Before the destructors and wakers below, which may block.
-        if self.threads.is_none() {
-            backstop::start(&self, grace);
-        }
         drop(source);
         for job in jobs {
             job.claim().stop_signal().raise();
