@@ -80,11 +80,16 @@ pub(crate) fn weak_waker<T: Send + Sync + 'static>(
         let Some(target) = target.upgrade() else { return };
         act(&target);
         if let Some(orphan) = Arc::into_inner(target).filter(|_| log::is_background_thread()) {
-            let crew = &shared_crews::get().destructors;
-            crew.push(Box::new(move || dispose(orphan)));
-            crew.staff();
+            delegate(Box::new(move || dispose(orphan)));
         }
     })
+}
+
+/// Has the crew run a closure that drops values.
+pub(crate) fn delegate(dispose: Box<dyn FnOnce() + Send>) {
+    let crew = &shared_crews::get().destructors;
+    crew.push(dispose);
+    crew.staff();
 }
 
 fn run_turn(backlog: Arc<dyn Backlog>) {

@@ -20,10 +20,13 @@ use crate::sync::close_signal::CloseListener;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_atomic::AtomicBool;
 use crate::sync::{Lock, panics};
-use crate::threads::destructors::weak_waker;
+use crate::threads::destructors::{self, weak_waker};
+use crate::threads::log;
 
 /// The most claims that one sweep checks, so that a mass expiry delays no other deadline.
 const CHECKS_PER_SWEEP: usize = 1024;
+
+type Items<K, T> = Vec<Arc<Item<K, T>>>;
 
 pub(super) struct Shared<K: Key, T> {
     pub(super) leases: Leases<K>,
@@ -33,6 +36,8 @@ pub(super) struct Shared<K: Key, T> {
     on_timer: Waker,
     /// Returns a waker that makes a claim due.
     on_end: fn(Weak<Self>, ClaimId) -> Waker,
+    /// Has another thread drop items. It is a pointer, as only `new` knows that they are `Send`.
+    drop_later: fn(Items<K, T>),
     own: Weak<Self>,
 }
 
@@ -76,6 +81,7 @@ impl<K: Key, T> Shared<K, T> {
                 let end = move |it: &Arc<Self>| it.change_now(|state| state.end_watching(id));
                 weak_waker(shared, end, Self::drop_items)
             },
+            drop_later: |items| destructors::delegate(Box::new(|| drop_each(items))),
             own: weak.clone(),
             leases,
         });
@@ -89,13 +95,11 @@ impl<K: Key, T> Shared<K, T> {
         self.check_claims(CHECKS_PER_SWEEP);
     }
 
-    /// Drops the queue's items one at a time, as a second panic during an unwind would abort.
+    /// Drops the queue, and then its items.
     fn drop_items(self) {
         let items = self.state.lock().items();
         panics::catch(|| drop(self));
-        for item in items {
-            panics::catch(|| drop(item));
-        }
+        drop_each(items);
     }
 
     pub(super) fn hash(&self, key: &K) -> u64
@@ -159,9 +163,11 @@ impl<K: Key, T> Shared<K, T> {
         for attempt in unlogged {
             attempt.emit();
         }
-        for item in replaced {
-            // This thread may be claiming an unrelated item.
-            panics::catch(|| drop(item));
+        if !replaced.is_empty() && log::is_background_thread() {
+            // This thread keeps deadlines.
+            (self.drop_later)(replaced);
+        } else {
+            drop_each(replaced);
         }
     }
 
@@ -249,6 +255,13 @@ impl<K: Key, T> Shared<K, T> {
     /// Waits until no item is claimed, and returns those that no worker has finished.
     pub(super) async fn rest(self: Arc<Self>) -> Vec<Entry<K, T>> {
         Rest { shared: &self, ticket: self.change(State::number) }.await
+    }
+}
+
+/// Drops items one at a time. Their panics do not concern the caller, and a second one during an unwind would abort.
+fn drop_each<K, T>(items: Items<K, T>) {
+    for item in items {
+        panics::catch(|| drop(item));
     }
 }
 

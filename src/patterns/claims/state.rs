@@ -48,7 +48,6 @@ use crate::collections::key_index::{Indexed, KeyIndex};
 use crate::key::Key;
 use crate::monitor::queue::QueueMetrics;
 use crate::sync::std_arc::Arc;
-use crate::threads::log;
 use crate::timers::Timer;
 
 /// Why an item is not added.
@@ -220,10 +219,7 @@ impl<K: Key, T> State<K, T> {
 
     /// Takes the wakers to wake and the items to drop. The caller also sets the [next timer](Self::next_timer).
     pub(super) fn take_deferred(&mut self) -> (Vec<Waker>, Vec<Arc<Item<K, T>>>) {
-        // A destructor must not run on the sweeper, so that leaves the items to the next caller.
-        let may_drop = !self.replaced.is_empty() && !log::is_background_thread();
-        let replaced = if may_drop { mem::take(&mut self.replaced) } else { Vec::new() };
-        (mem::take(&mut self.wakes), replaced)
+        (mem::take(&mut self.wakes), mem::take(&mut self.replaced))
     }
 
     /// Returns a reference to each item that the state owns.

@@ -205,6 +205,39 @@ fn a_dropped_runtime_takes_the_queued_jobs_with_it() {
 }
 
 #[test]
+fn a_panicking_destructor_of_a_queued_job_does_not_escape_a_dropped_task() {
+    // The seed decides whether the supervisor or the worker goes first.
+    for seed in 0..8 {
+        let world = World::new();
+        let witness = Witness::new();
+        let mut executor = Executor::new(seed);
+        let jobs = Jobs::from(world.leases.clone());
+        jobs.push(1, witness.value()).unwrap();
+        jobs.push(2, OnDrop::new(|| panic!("in a destructor"))).unwrap();
+        let mut running = Task::waiting(start(&jobs, &mut executor, &witness));
+        drop((jobs, executor));
+        assert!(running.run().unwrap().is_err(), "seed {seed}");
+    }
+}
+
+#[test]
+fn an_item_that_a_rerun_replaces_during_a_sweep_is_dropped_without_another_call() {
+    let world = World::new();
+    let witness = Witness::new();
+    let jobs = Jobs::from(world.leases.clone());
+    jobs.push(1, witness.value()).unwrap();
+    let mut executor = Executor::new(0);
+    let unrelated = Witness::new();
+    let _reply = start(&jobs, &mut executor, &unrelated).shutdown(GRACE);
+    jobs.push_with(1, unrelated.value(), PushOptions::new().rerun()).unwrap();
+    for time in [GRACE + TICK, HEAD_START] {
+        sweep(&world, time).join().unwrap();
+    }
+    executor.settle();
+    assert_eq!(witness.on_sweeper(1), 0);
+}
+
+#[test]
 fn a_healthy_executor_returns_the_jobs_itself() {
     for grace in [Duration::ZERO, GRACE] {
         let queue = Queue::with(3);
