@@ -14,6 +14,9 @@ use crate::threads::log;
 /// The target of the events. Subscribers filter by it, so it does not follow the module's path.
 #[cfg(feature = "tracing")]
 const TARGET: &str = "leasehold::claims";
+/// Longer errors are cut off, which bounds the memory of a stalled log.
+#[cfg(feature = "tracing")]
+const MAX_ERROR_BYTES: usize = 4_096;
 
 /// Emits the events of a failed attempt, with the feature `tracing`. The caller holds no lock.
 ///
@@ -31,8 +34,13 @@ pub fn failed_attempt(
     {
         let queue = queue.map(str::to_owned);
         let key = key.map(str::to_owned);
-        let error = error.to_owned();
-        log::enqueue(log::in_current_context(Box::new(move || {
+        let mut end = error.len().min(MAX_ERROR_BYTES);
+        while !error.is_char_boundary(end) {
+            end -= 1;
+        }
+        let error = error[..end].to_owned();
+        let enqueue = if is_buried { log::enqueue } else { log::enqueue_minor };
+        enqueue(log::in_current_context(Box::new(move || {
             tracing::info!(target: TARGET, queue, key, attempt, error, "an attempt at a job failed");
             if is_buried {
                 tracing::warn!(target: TARGET, queue, key, attempt, error, "a job was buried");

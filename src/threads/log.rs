@@ -136,6 +136,12 @@ pub(crate) fn enqueue(event: Entry) {
     Log::current().push(event);
 }
 
+/// Like [`enqueue`], for frequent events of a low level. They fill at most a quarter of the queue, which leaves room for warnings.
+#[cfg(feature = "tracing")]
+pub(crate) fn enqueue_minor(event: Entry) {
+    Log::current().push_below(CAPACITY / 4, event);
+}
+
 /// Makes a thread that is about to exit stand in for the log's, if the system has refused that one.
 pub(crate) fn stand_in() {
     let Some(crews) = shared_crews::if_used() else { return };
@@ -248,7 +254,7 @@ impl Drop for Forward {
 #[derive(Default)]
 struct Batch {
     entries: Vec<Entry>,
-    /// The number of entries that were dropped after those in `entries`.
+    /// The number of entries that were dropped.
     dropped: u64,
 }
 
@@ -270,13 +276,18 @@ impl Log {
     }
 
     fn push(&'static self, entry: Entry) {
+        self.push_below(CAPACITY, entry);
+    }
+
+    /// Adds an entry if fewer than `limit` are waiting.
+    fn push_below(&'static self, limit: usize, entry: Entry) {
         let crew = &shared_crews::get().log;
         let mut batch = self.batch.lock();
         if batch.entries.is_empty() {
             // Under the lock, so that a thread that adds to this batch and then drains the log finds the task.
             crew.push(Box::new(|| self.write_batch()));
         }
-        if batch.entries.len() < CAPACITY {
+        if batch.entries.len() < limit {
             batch.entries.push(entry);
         } else {
             batch.dropped += 1;

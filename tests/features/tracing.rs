@@ -220,6 +220,33 @@ fn each_failed_attempt_of_a_runner_and_its_burial_are_emitted() {
 }
 
 #[test]
+fn failed_attempts_leave_room_for_warnings_while_the_log_is_stalled() {
+    own_process!();
+    let events = queued_events(|world| {
+        let (stall, stalled) = mpsc::channel();
+        let (resume, resumed) = mpsc::channel::<()>();
+        std::thread::spawn(|| {
+            leasehold::__log::never_block();
+            leasehold::__log::emit(Box::new(move || {
+                stall.send(()).unwrap();
+                _ = resumed.recv();
+            }));
+        });
+        stalled.recv_timeout(PATIENCE).unwrap();
+        let jobs = Claims::from(world.table.clone()).max_attempts(u32::MAX);
+        jobs.push(1, "report").unwrap();
+        let worker = jobs.worker("ann", TERM);
+        for _ in 0..17_000 {
+            worker.next().wait().unwrap().retry_in(Duration::ZERO, "no luck").unwrap();
+        }
+        worker.next().wait().unwrap().bury("€".repeat(10_000)).unwrap();
+        drop(resume);
+    });
+    let burial = events.iter().find(|line| line.starts_with("WARN a job was buried"));
+    assert_eq!(burial.expect("a burial").matches('€').count(), 4_096 / 3);
+}
+
+#[test]
 fn a_failed_attempt_that_a_rerun_supersedes_is_no_burial() {
     own_process!();
     let events = queued_events(|world| {
