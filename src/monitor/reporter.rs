@@ -19,8 +19,8 @@ use crate::monitor::stats::Stats;
 /// the [exporter settings](crate::docs::metrics#tracing-and-other-exporters) that its Prometheus alerts need.
 ///
 /// Keep one reporter for each name: a new one records all histogram samples again. If you replace the `Leases` or the
-/// queue, keep the reporter. Like Prometheus, it takes a counter that has fallen to have restarted from zero, and adds its
-/// new counts. So report the snapshots of one source, in the order in which they were taken.
+/// queue, keep the reporter. If any counter of a snapshot has fallen, it takes all to have restarted from zero, and adds
+/// their new counts. So report the snapshots of one source, in the order in which they were taken.
 ///
 /// # Example
 ///
@@ -48,17 +48,6 @@ pub struct Reporter {
 struct Total {
     before_restart: u64,
     latest: u64,
-}
-
-impl Total {
-    /// Takes the counter's current value, and returns the sum.
-    fn update(&mut self, count: u64) -> u64 {
-        if count < self.latest {
-            self.before_restart = self.before_restart.saturating_add(self.latest);
-        }
-        self.latest = count;
-        self.before_restart.saturating_add(count)
-    }
 }
 
 impl Reporter {
@@ -92,6 +81,7 @@ impl Reporter {
     ///
     /// See [`Reporter`].
     pub fn report(&mut self, stats: &Stats) {
+        self.detect_restart(stats.iter().collect());
         for figure in stats {
             let mut labels = vec![Label::new("leases", self.leases.clone())];
             labels.extend(figure.cause.map(|cause| Label::new("cause", cause)));
@@ -101,10 +91,29 @@ impl Reporter {
 
     /// Publishes the metrics of a job queue, with this reporter's name as the label `queue`.
     pub fn report_queue(&mut self, metrics: &QueueMetrics) {
+        self.detect_restart(metrics.figures().into_iter().map(|(_, figure)| figure).collect());
         for (state, figure) in metrics.figures() {
             let mut labels = vec![Label::new("queue", self.leases.clone())];
             labels.extend(state.map(|state| Label::new("state", state)));
             self.set(figure, labels);
+        }
+    }
+
+    /// Restarts all counters and histograms of a snapshot if one of its counters has fallen.
+    fn detect_restart(&mut self, snapshot: Vec<Figure<'_>>) {
+        let has_fallen = |figure: &Figure<'_>| {
+            let total = self.counters.get(&(figure.name, figure.cause));
+            matches!((figure.value, total), (Value::Counter(count), Some(total)) if count < total.latest)
+        };
+        if !snapshot.iter().any(has_fallen) {
+            return;
+        }
+        for figure in snapshot {
+            self.reported.remove(figure.name);
+            if let Some(total) = self.counters.get_mut(&(figure.name, figure.cause)) {
+                total.before_restart = total.before_restart.saturating_add(total.latest);
+                total.latest = 0;
+            }
         }
     }
 
@@ -115,7 +124,8 @@ impl Reporter {
             Value::Counter(count) => {
                 describe_counter!(name, unit, description);
                 let total = self.counters.entry((name, figure.cause)).or_default();
-                counter!(name, labels).absolute(total.update(count));
+                total.latest = count;
+                counter!(name, labels).absolute(total.before_restart.saturating_add(count));
             }
             Value::Gauge(now) => {
                 describe_gauge!(name, unit, description);
@@ -132,10 +142,6 @@ impl Reporter {
     fn add(&mut self, name: &'static str, labels: Vec<Label>, durations: &Histogram) {
         let histogram = histogram!(name, labels);
         let reported = self.reported.entry(name).or_insert([0; BUCKETS]);
-        if durations.counts().into_iter().zip(*reported).any(|(count, reported)| count < reported) {
-            // The histogram has restarted, so all its samples are new.
-            *reported = [0; BUCKETS];
-        }
         // Those beyond the last bound are recorded by the next one.
         let bounds = Self::buckets().into_iter().chain([10_000.0]);
         for ((bound, count), reported) in bounds.zip(durations.counts()).zip(reported) {

@@ -112,7 +112,6 @@ fn the_counters_keep_rising_when_their_source_is_replaced() {
     let mut reporter = Reporter::new("jobs");
     let mut stats = Stats::default();
     let mut queue = QueueMetrics::default();
-    stats.releases = 9;
     for (count, total) in [(5, 5), (0, 5), (1, 6), (2, 7), (2, 7), (1, 8)] {
         stats.overruns = count;
         stats.expirations = count;
@@ -123,8 +122,20 @@ fn the_counters_keep_rising_when_their_source_is_replaced() {
         });
         assert_eq!(kept.value("leasehold.overruns leases=jobs"), total);
         assert_eq!(kept.value("leasehold.ends leases=jobs cause=expired"), total);
-        assert_eq!(kept.value("leasehold.ends leases=jobs cause=released"), 9);
         assert_eq!(kept.value("leasehold.queue.retries queue=jobs"), total);
+    }
+}
+
+#[test]
+fn a_counter_that_does_not_fall_restarts_with_the_others() {
+    let kept = Kept::default();
+    let mut reporter = Reporter::new("jobs");
+    let mut stats = Stats::default();
+    stats.overruns = 1;
+    for (grants, overruns) in [(100, 1), (101, 1), (4, 2), (5, 2)] {
+        stats.grants = grants;
+        metrics::with_local_recorder(&kept, || reporter.report(&stats));
+        assert_eq!(kept.value("leasehold.overruns leases=jobs"), overruns);
     }
 }
 
