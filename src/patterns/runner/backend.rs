@@ -75,7 +75,8 @@ pub trait BackendClaim: Send + 'static {
     /// Ends the claim. This must take effect even if the reply is dropped.
     ///
     /// If the executor has not called this 100 ms after a shutdown's deadline, the sweeper's thread does, and polls the
-    /// reply. So neither should block, or rely on a current runtime.
+    /// reply. So neither should block, or rely on a current runtime. If the claim may be the last owner of other jobs, move
+    /// that ownership into the reply, which the sweeper does not drop.
     ///
     /// # Errors
     ///

@@ -50,8 +50,9 @@ impl Running {
     /// whichever is first, and counts the jobs as [unconfirmed](Summary::unconfirmed).
     ///
     /// That also holds if handlers block every thread of the executor. The sweeper returns the jobs that are left 100 ms
-    /// after the deadline, and completes the reply. To receive it, wait on a thread that the executor does not need. The
-    /// cancelled handlers and their jobs are dropped when the executor resumes.
+    /// after the deadline, and completes the reply. To receive it, wait on a thread that the executor does not need. A job
+    /// whose lease expires in those 100 ms counts an attempt. The cancelled handlers and their jobs are dropped when the
+    /// executor resumes, and so is a queue that has no handle left.
     ///
     /// # Errors
     ///
