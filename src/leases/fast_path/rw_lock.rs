@@ -31,7 +31,7 @@ pub(crate) fn start<K: Key>(
     index.prefetch_token(hash);
     let slot = holder.claim_slot();
     let Some((cell, token)) = index.enter_active(hash, slot.address(), reads) else {
-        return start_in_pool(ClaimedSlot { slot, holder }, key, hash, role);
+        return start_in_permit_table(ClaimedSlot { slot, holder }, key, hash, role);
     };
     let lease = LeaseCell::with(Grant::Apart(Apart::Lock(IndexedLock::new(token, cell, reads))));
     let state = Word::new(State::request(role).granted());
@@ -41,14 +41,14 @@ pub(crate) fn start<K: Key>(
         Err(TenureData { holder, key, .. }) => {
             // SAFETY: the lock was never published, so no other thread clears its cell.
             unsafe { cell.clear() };
-            start_in_pool(ClaimedSlot { slot, holder }, key, hash, role)
+            start_in_permit_table(ClaimedSlot { slot, holder }, key, hash, role)
         }
     }
 }
 
 /// Continues a request in the permit table. Its count keeps later requests out of the index, so none passes it.
 #[inline(never)]
-fn start_in_pool<K: Key>(
+fn start_in_permit_table<K: Key>(
     claim: ClaimedSlot<K>,
     key: K,
     hash: KeyHash,

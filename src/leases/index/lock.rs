@@ -1,8 +1,8 @@
 //! A reader or writer of a `KeyedRwLock` that has met no conflict, and so has only a cell of the index.
 //!
-//! The first request that conflicts with it makes the permit table *adopt* it: the key's pool gets a grant in its name,
+//! The first request that conflicts with it makes the permit table *adopt* it: the key's semaphore gets a grant in its name,
 //! behind which requests queue as usual. The lock keeps its cell until it is released. One word orders the adoption
-//! against the release and the downgrade, so whichever comes second brings the pool up to date.
+//! against the release and the downgrade, so whichever comes second brings the semaphore up to date.
 
 use super::cell::Cell;
 use crate::id::Token;
@@ -28,14 +28,14 @@ impl IndexedLock {
         Self { token, cell, state: AtomicU64::new(if reads { READS } else { 0 }) }
     }
 
-    /// Returns whether [`adopt`](Self::adopt) could succeed, so that most callers need not look up the pool.
+    /// Returns whether [`adopt`](Self::adopt) could succeed, so that most callers need not look up the semaphore.
     pub(crate) fn needs_adoption(&self) -> bool {
         // Acquire: pairs with `mark`. After a release, the caller may be granted the key at once.
         self.state.load(Ordering::Acquire) & (RELEASED | ADOPTED) == 0
     }
 
     /// Records the grant that the caller is about to add under the shard's lock, and returns whether it is a reader's.
-    /// Returns `None` if the lock was released or adopted before, or if the pool does not `admit` such a grant.
+    /// Returns `None` if the lock was released or adopted before, or if the semaphore does not `admit` such a grant.
     pub(crate) fn adopt(
         &self,
         (shard, index): Adoption,

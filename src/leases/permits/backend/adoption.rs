@@ -1,6 +1,6 @@
 //! Grants for the [readers and writers in the index](crate::leases::index::lock), and downgrades.
 
-use super::pools::Address;
+use super::semaphores::Address;
 use super::shard::{NEVER, PermitRequest};
 use super::table::PermitTable;
 use crate::key::Key;
@@ -12,7 +12,7 @@ use crate::leases::state::Tenure;
 use crate::leases::state::grant::Grant;
 
 impl<K: Key> PermitTable<K> {
-    /// Adds a grant to the key's pool for each lock in the index that conflicts with a counted request.
+    /// Adds a grant to the key's semaphore for each lock in the index that conflicts with a counted request.
     #[inline(never)]
     pub(super) fn adopt_conflicting(&self, own: &Tenure<K>, at: Address) {
         for occupant in rw_lock::conflicting(own, KeyHash(at.hash.bits() as u32)) {
@@ -21,20 +21,21 @@ impl<K: Key> PermitTable<K> {
                 continue;
             }
             let (mut lookup, mut shard) = self.find(at, &own.key, true);
-            // Every conflicting request adopts the lock before it is granted, so the pool has room, unless the key's `Hash`
+            // Every conflicting request adopts the lock before it is granted, so the semaphore has room, unless the key's `Hash`
             // or `Eq` is inconsistent. An adoption without a grant would make the release remove another request's.
-            let pool = lookup.pool.map(|pool| &shard.pools[pool]);
-            let admits =
-                |reads| pool.is_none_or(|it| if reads { !it.has_writer } else { !it.is_held() });
+            let semaphore = lookup.semaphore.map(|semaphore| &shard.semaphores[semaphore]);
+            let admits = |reads| {
+                semaphore.is_none_or(|it| if reads { !it.has_writer } else { !it.is_held() })
+            };
             let Some(reads) =
                 lock.adopt((at.shard(), shard.grants.next_position() as u32), &admits)
             else {
                 continue;
             };
-            let pool = lookup.or_insert(&mut shard, at, &own.key);
+            let semaphore = lookup.or_insert(&mut shard, at, &own.key);
             let role = if reads { Role::Shared(0) } else { Role::Exclusive };
             let request = PermitRequest { id: occupant.id(), role, term: NEVER, margin: 0 };
-            shard.grant(pool, request, 0).expect("the pool admits it");
+            shard.grant(semaphore, request, 0).expect("the semaphore admits it");
         }
     }
 
@@ -44,8 +45,8 @@ impl<K: Key> PermitTable<K> {
         let clear = || unsafe { lock.cell.clear() };
         let Some((number, index)) = lock.release() else { return clear() };
         self.update(number, |shard, now, deferred| {
-            let pool = shard.remove(index as usize);
-            shard.serve(pool, now, deferred);
+            let semaphore = shard.remove(index as usize);
+            shard.serve(semaphore, now, deferred);
             // Before `update` runs wakers and drops keys, which may panic or lock this key again.
             clear();
         });
@@ -62,7 +63,7 @@ impl<K: Key> PermitTable<K> {
         };
         self.update(number, |shard, now, deferred| {
             shard.downgrade(index as usize, now, deferred);
-            // After the pool's writer has become a reader. Otherwise a new reader could take the other cell, and the
+            // After the semaphore's writer has become a reader. Otherwise a new reader could take the other cell, and the
             // next writer could not have it adopted.
             share();
         });

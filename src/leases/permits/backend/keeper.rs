@@ -66,8 +66,8 @@ impl<K: Key> PermitTable<K> {
             stats.releases += u64::from(!grant.is_expired);
             stats.expirations += u64::from(grant.is_expired);
             stats.stale += u64::from(grant.is_expired);
-            let pool = shard.remove(index);
-            shard.serve(pool, now, deferred);
+            let semaphore = shard.remove(index);
+            shard.serve(semaphore, now, deferred);
         });
     }
 }

@@ -5,7 +5,7 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `pools` | a key's holders and queue, and the rule for admitting one more |
+//! | `semaphores` | a key's holders and queue, and the rule for admitting one more |
 //! | `shard` | the grants, waiters and deadlines of some keys |
 //! | `table` | the locks and timers around the shards, and finding a key |
 //! | `requests` | granting and queueing; the views and revocations by key |
@@ -14,8 +14,8 @@
 
 mod adoption;
 mod keeper;
-mod pools;
 mod requests;
+mod semaphores;
 mod shard;
 mod table;
 

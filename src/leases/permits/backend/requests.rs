@@ -5,7 +5,7 @@ use core::mem::{self, MaybeUninit};
 use core::task::Waker;
 use core::time::Duration;
 
-use super::pools::{Address, PoolKey};
+use super::semaphores::{Address, StoredKey};
 use super::shard::{Outcome, PermitEntry, PermitRequest, Shard};
 use super::table::{PermitTable, SHARDS};
 use crate::collections::sort::sort_by_rank;
@@ -88,7 +88,8 @@ impl<K: Key> PermitTable<K> {
         for at in [false, true].map(|is_permit| Address { hash, is_permit }) {
             let (lookup, shard) = self.find(at, key, false);
             let now = self.time.now();
-            let grants = lookup.pool.into_iter().flat_map(|pool| shard.grants_of(pool));
+            let grants =
+                lookup.semaphore.into_iter().flat_map(|semaphore| shard.grants_of(semaphore));
             let valid = grants.filter(|(_, grant)| !grant.is_expired && now < grant.deadline);
             let start = found.len();
             found.extend(valid.map(|(index, grant)| (at, index, *grant)));
@@ -177,8 +178,8 @@ impl<K: Key> Backend<K> for PermitTable<K> {
         if now == NOT_GRANTING {
             return FirstTry::Skipped;
         }
-        let pool = lookup.or_insert(&mut shard, at, &own.key);
-        let Some(index) = shard.try_grant(pool, request(own), now) else {
+        let semaphore = lookup.or_insert(&mut shard, at, &own.key);
+        let Some(index) = shard.try_grant(semaphore, request(own), now) else {
             return FirstTry::Skipped;
         };
         self.arm(at.shard(), &mut shard);
@@ -201,9 +202,9 @@ impl<K: Key> Backend<K> for PermitTable<K> {
             let (mut lookup, mut shard) = self.find(at, &own.key, true);
             // Under the lock, so that closing the table either finds this request queued or is found here.
             self.time.term_ticks(terms.granted)?;
-            let (pool, now) = (lookup.or_insert(&mut shard, at, &own.key), self.time.now());
+            let (semaphore, now) = (lookup.or_insert(&mut shard, at, &own.key), self.time.now());
             let request = request(own);
-            if let Some(index) = shard.try_grant(pool, request, now) {
+            if let Some(index) = shard.try_grant(semaphore, request, now) {
                 self.arm(at.shard(), &mut shard);
                 let lease = self.collect(own, &mut shard, at, index);
                 drop(shard);
@@ -218,12 +219,12 @@ impl<K: Key> Backend<K> for PermitTable<K> {
             if !options.queues {
                 return Err(AcquireError::Held { by: None });
             }
-            if options.max_waiters.is_reached(|| shard.pools[pool].waiter_count()) {
+            if options.max_waiters.is_reached(|| shard.semaphores[semaphore].waiter_count()) {
                 return Err(AcquireError::QueueFull);
             }
             self.time.may_wait()?;
-            let ticket = shard.enqueue(pool, request, waker.take(), now);
-            let listeners = shard.take_listeners(pool);
+            let ticket = shard.enqueue(semaphore, request, waker.take(), now);
+            let listeners = shard.take_listeners(semaphore);
             drop(shard);
             for holder in listeners.into_iter().filter_map(|id| own.holder.leases.tenure(id)) {
                 holder.note_waiter();
@@ -274,7 +275,7 @@ impl<K: Key> Backend<K> for PermitTable<K> {
 
     fn queues(&self) -> Vec<Queue<K>> {
         let queues = (0..SHARDS).flat_map(|number| self.lock(number).queues());
-        let own_key = |Queue { key, needs_one, holders, waiters }: Queue<PoolKey<K>>| Queue {
+        let own_key = |Queue { key, needs_one, holders, waiters }: Queue<StoredKey<K>>| Queue {
             key: K::clone(&key),
             needs_one,
             holders,
@@ -294,7 +295,7 @@ impl<K: Key> Backend<K> for PermitTable<K> {
     fn is_held(&self, leases: &LeasesState<K>, key: &K) -> bool {
         let at = Address { hash: self.hash(leases, key), is_permit: false };
         let (lookup, shard) = self.find(at, key, false);
-        lookup.pool.is_some_and(|pool| shard.pools[pool].is_held())
+        lookup.semaphore.is_some_and(|semaphore| shard.semaphores[semaphore].is_held())
     }
 
     fn downgrade(&self, lease: &Grant) {

@@ -5,7 +5,7 @@ use core::task::Waker;
 use core::{iter, mem};
 use std::collections::BinaryHeap;
 
-use super::pools::{NONE, Pool, PoolKey, Pools};
+use super::semaphores::{NONE, Semaphore, Semaphores, StoredKey};
 use crate::clock::TickRate;
 use crate::collections::key_index::{Indexed, KeyIndex};
 use crate::collections::shrink::Shrink;
@@ -37,8 +37,8 @@ pub(super) struct PermitEntry {
     pub(super) deadline: u64,
     /// For its holder, the lease ends so many ticks earlier.
     margin: u64,
-    pool: usize,
-    /// Its neighbours in the pool's list of grants.
+    semaphore: usize,
+    /// Its neighbours in the semaphore's list of grants.
     older: usize,
     newer: usize,
     pub(super) slot: u16,
@@ -113,7 +113,7 @@ pub(super) struct PermitWaiter {
     pub(super) waker: Option<Waker>,
     pub(super) outcome: Outcome,
     request: PermitRequest,
-    pool: usize,
+    semaphore: usize,
     arrival: u64,
     since: u64,
 }
@@ -121,7 +121,7 @@ pub(super) struct PermitWaiter {
 /// The user's code that must run after the lock is released: tasks to wake, and keys to drop.
 pub(super) struct Deferred<K> {
     pub(super) wakers: Vec<Waker>,
-    pub(super) keys: Vec<PoolKey<K>>,
+    pub(super) keys: Vec<StoredKey<K>>,
     /// The latest deadline that was cut short without its holder. It is published before the lock is released.
     pub(super) distrusted_until: u64,
 }
@@ -139,7 +139,7 @@ pub(super) struct Shard<K> {
     granted: u64,
     released: u64,
     pub(super) grants: Slots<PermitEntry>,
-    pub(super) pools: Pools<K>,
+    pub(super) semaphores: Semaphores<K>,
     pub(super) waiters: Slots<PermitWaiter>,
     /// When to check each chunk of `grants` for expiry. A check outlives its grant and serves the next ones in that chunk,
     /// so that granting, renewing and releasing rarely touch the heap.
@@ -154,22 +154,22 @@ pub(super) struct Shard<K> {
 }
 
 impl<K: Clone> Indexed for Shard<K> {
-    type Value = Pool<K>;
-    type Candidate = PoolKey<K>;
+    type Value = Semaphore<K>;
+    type Candidate = StoredKey<K>;
 
-    fn index(&self) -> &KeyIndex<Pool<K>> {
-        &self.pools.index
+    fn index(&self) -> &KeyIndex<Semaphore<K>> {
+        &self.semaphores.index
     }
 
-    fn candidate(pool: &Pool<K>) -> PoolKey<K> {
-        pool.key.clone()
+    fn candidate(semaphore: &Semaphore<K>) -> StoredKey<K> {
+        semaphore.key.clone()
     }
 }
 
 impl<K: Clone> Shard<K> {
     pub(super) fn new(rate: TickRate) -> Self {
         Self {
-            pools: Pools::new(),
+            semaphores: Semaphores::new(),
             grants: Slots::default(),
             granted: 0,
             released: 0,
@@ -186,17 +186,27 @@ impl<K: Clone> Shard<K> {
     #[inline(always)]
     pub(super) fn try_grant(
         &mut self,
-        pool: usize,
+        semaphore: usize,
         request: PermitRequest,
         now: u64,
     ) -> Option<usize> {
-        if self.pools[pool].has_waiters() { None } else { self.grant(pool, request, now) }
+        if self.semaphores[semaphore].has_waiters() {
+            None
+        } else {
+            self.grant(semaphore, request, now)
+        }
     }
 
     /// Grants a request if there is room, even if others are queued.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(super) fn grant(&mut self, pool: usize, request: PermitRequest, now: u64) -> Option<usize> {
-        let (found, PermitRequest { id, role, term, margin }) = (&mut self.pools[pool], request);
+    pub(super) fn grant(
+        &mut self,
+        semaphore: usize,
+        request: PermitRequest,
+        now: u64,
+    ) -> Option<usize> {
+        let (found, PermitRequest { id, role, term, margin }) =
+            (&mut self.semaphores[semaphore], request);
         let (slot, deadline, older) =
             (found.admit(role)?, now.saturating_add(term), found.newest_grant);
         self.granted += 1;
@@ -207,7 +217,7 @@ impl<K: Clone> Shard<K> {
             role,
             deadline,
             margin,
-            pool,
+            semaphore,
             older,
             newer: NONE,
             slot,
@@ -235,30 +245,39 @@ impl<K: Clone> Shard<K> {
         self.grants.get(index).filter(|grant| grant.serial == serial)
     }
 
-    /// Returns the grants of a pool and their indices, newest first.
-    pub(super) fn grants_of(&self, pool: usize) -> impl Iterator<Item = (usize, &PermitEntry)> {
+    /// Returns the grants of a semaphore and their indices, newest first.
+    pub(super) fn grants_of(
+        &self,
+        semaphore: usize,
+    ) -> impl Iterator<Item = (usize, &PermitEntry)> {
         let entry = |index| Some((index, self.grants.get(index)?));
-        iter::successors(entry(self.pools[pool].newest_grant), move |it| entry(it.1.older))
+        iter::successors(entry(self.semaphores[semaphore].newest_grant), move |it| {
+            entry(it.1.older)
+        })
     }
 
     /// Releases a live grant for which nobody waits, and returns a key to drop after the lock, if any. Returns `None`
     /// if nothing has changed.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(super) fn try_release(&mut self, lease: &PermitGrant) -> Option<Option<PoolKey<K>>> {
-        let pool = self.find(lease).filter(|(it, _)| !it.is_expired)?.0.pool;
-        if self.pools[pool].has_waiters() {
+    pub(super) fn try_release(&mut self, lease: &PermitGrant) -> Option<Option<StoredKey<K>>> {
+        let semaphore = self.find(lease).filter(|(it, _)| !it.is_expired)?.0.semaphore;
+        if self.semaphores[semaphore].has_waiters() {
             return None;
         }
         self.remove(lease.entry.index as usize);
         self.released += 1;
-        Some(if self.pools[pool].is_held() { None } else { self.pools.retire(pool) })
+        Some(if self.semaphores[semaphore].is_held() {
+            None
+        } else {
+            self.semaphores.retire(semaphore)
+        })
     }
 
-    /// Removes a grant. Returns its pool, which the caller [serves](Self::serve) next.
+    /// Removes a grant. Returns its semaphore, which the caller [serves](Self::serve) next.
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn remove(&mut self, index: usize) -> usize {
-        let PermitEntry { pool, slot, older, newer, stage, .. } = self.grants.remove(index);
-        let found = &mut self.pools[pool];
+        let PermitEntry { semaphore, slot, older, newer, stage, .. } = self.grants.remove(index);
+        let found = &mut self.semaphores[semaphore];
         if stage == Stage::Listening && found.listeners < u16::MAX {
             found.listeners -= 1;
         }
@@ -270,15 +289,15 @@ impl<K: Clone> Shard<K> {
         if older != NONE {
             self.grants[older].newer = newer;
         }
-        pool
+        semaphore
     }
 
     /// Makes a writer's grant a reader's, and serves the readers that wait for that.
     pub(super) fn downgrade(&mut self, index: usize, now: u64, deferred: &mut Deferred<K>) {
         let grant = &mut self.grants[index];
-        let pool = grant.pool;
-        (grant.role, self.pools[pool].has_writer) = (Role::Shared(0), false);
-        self.serve(pool, now, deferred);
+        let semaphore = grant.semaphore;
+        (grant.role, self.semaphores[semaphore].has_writer) = (Role::Shared(0), false);
+        self.serve(semaphore, now, deferred);
     }
 
     /// Revokes a grant without its holder. Returns `None` if it has ended.
@@ -301,31 +320,32 @@ impl<K: Clone> Shard<K> {
         Some(())
     }
 
-    /// Returns whether requests are queued behind a lease. If not, makes it one of its pool's listeners.
+    /// Returns whether requests are queued behind a lease. If not, makes it one of its semaphore's listeners.
     pub(super) fn is_wanted(&mut self, lease: &PermitGrant) -> bool {
-        let Some((&mut PermitEntry { pool, .. }, _)) = self.find(lease) else { return false };
-        let has_waiters = self.pools[pool].has_waiters();
+        let Some((&mut PermitEntry { semaphore, .. }, _)) = self.find(lease) else { return false };
+        let has_waiters = self.semaphores[semaphore].has_waiters();
         if !has_waiters {
             self.listen(lease);
         }
         has_waiters
     }
 
-    /// Makes a lease one of its pool's listeners, which the next request that queues tells.
+    /// Makes a lease one of its semaphore's listeners, which the next request that queues tells.
     pub(super) fn listen(&mut self, lease: &PermitGrant) {
         let Some((grant, _)) = self.find(lease).filter(|it| it.0.stage == Stage::Held) else {
             return;
         };
         grant.stage = Stage::Listening;
-        let pool = grant.pool;
-        self.pools[pool].listeners = self.pools[pool].listeners.saturating_add(1);
+        let semaphore = grant.semaphore;
+        self.semaphores[semaphore].listeners =
+            self.semaphores[semaphore].listeners.saturating_add(1);
     }
 
-    /// Removes the listeners of a pool, and returns their ids.
-    pub(super) fn take_listeners(&mut self, pool: usize) -> Vec<HolderId> {
+    /// Removes the listeners of a semaphore, and returns their ids.
+    pub(super) fn take_listeners(&mut self, semaphore: usize) -> Vec<HolderId> {
         let mut ids = Vec::new();
-        let count = mem::take(&mut self.pools[pool].listeners);
-        let mut index = self.pools[pool].newest_grant;
+        let count = mem::take(&mut self.semaphores[semaphore].listeners);
+        let mut index = self.semaphores[semaphore].newest_grant;
         while index != NONE && (ids.len() < count.into() || count == u16::MAX) {
             let grant = &mut self.grants[index];
             if grant.stage == Stage::Listening {
@@ -340,7 +360,7 @@ impl<K: Clone> Shard<K> {
     /// Queues a request, and returns its index in `waiters`.
     pub(super) fn enqueue(
         &mut self,
-        pool: usize,
+        semaphore: usize,
         request: PermitRequest,
         waker: Option<Waker>,
         since: u64,
@@ -348,9 +368,15 @@ impl<K: Clone> Shard<K> {
         self.stats.waits += 1;
         self.stats.waiting += 1;
         let (arrival, outcome) = (self.stats.waits, Outcome::Waiting);
-        let index =
-            self.waiters.insert(PermitWaiter { waker, outcome, request, pool, arrival, since });
-        self.pools[pool].queue().insert(arrival, index);
+        let index = self.waiters.insert(PermitWaiter {
+            waker,
+            outcome,
+            request,
+            semaphore,
+            arrival,
+            since,
+        });
+        self.semaphores[semaphore].queue().insert(arrival, index);
         index
     }
 
@@ -361,12 +387,12 @@ impl<K: Clone> Shard<K> {
         now: u64,
         deferred: &mut Deferred<K>,
     ) -> (Option<usize>, Option<Waker>) {
-        let PermitWaiter { waker, outcome, pool, arrival, .. } = self.waiters.remove(index);
+        let PermitWaiter { waker, outcome, semaphore, arrival, .. } = self.waiters.remove(index);
         match outcome {
             Outcome::Waiting => {
                 self.stats.waiting -= 1;
-                self.pools[pool].queue().remove(&arrival);
-                self.serve(pool, now, deferred);
+                self.semaphores[semaphore].queue().remove(&arrival);
+                self.serve(semaphore, now, deferred);
                 (None, waker)
             }
             Outcome::Granted { index, serial } => {
@@ -376,21 +402,21 @@ impl<K: Clone> Shard<K> {
         }
     }
 
-    /// Grants the waiters at the front of a queue while there is room. Removes the pool if it is left empty.
-    pub(super) fn serve(&mut self, pool: usize, now: u64, deferred: &mut Deferred<K>) {
+    /// Grants the waiters at the front of a queue while there is room. Removes the semaphore if it is left empty.
+    pub(super) fn serve(&mut self, semaphore: usize, now: u64, deferred: &mut Deferred<K>) {
         loop {
-            let Some(first) = self.pools[pool].waiters().next() else { break };
+            let Some(first) = self.semaphores[semaphore].waiters().next() else { break };
             let PermitWaiter { request, since, .. } = self.waiters[first];
-            let Some(index) = self.grant(pool, request, now) else { break };
-            self.pools[pool].queue().pop_first();
+            let Some(index) = self.grant(semaphore, request, now) else { break };
+            self.semaphores[semaphore].queue().pop_first();
             self.waiters[first].outcome = Outcome::Granted { index, serial: self.granted };
             deferred.wakers.extend(self.waiters[first].waker.take());
             self.stats.waiting -= 1;
             self.stats.hand_overs += 1;
             self.stats.wait_duration.record(self.rate.duration_floor(now.saturating_sub(since)));
         }
-        if !self.pools[pool].is_held() {
-            deferred.keys.extend(self.pools.remove_unless_pinned(pool));
+        if !self.semaphores[semaphore].is_held() {
+            deferred.keys.extend(self.semaphores.remove_unless_pinned(semaphore));
         }
     }
 
@@ -400,7 +426,7 @@ impl<K: Clone> Shard<K> {
             if let Outcome::Waiting = waiter.outcome {
                 waiter.outcome = Outcome::Closed;
                 deferred.wakers.extend(waiter.waker.take());
-                self.pools[waiter.pool].queue().remove(&waiter.arrival);
+                self.semaphores[waiter.semaphore].queue().remove(&waiter.arrival);
             }
         }
         self.stats.waiting = 0;
@@ -449,8 +475,8 @@ impl<K: Clone> Shard<K> {
                 deferred.distrusted_until = deferred.distrusted_until.max(deadline);
                 self.stats.expirations += 1;
                 self.stats.expiration_delay.record(self.rate.duration_floor(now - deadline - 1));
-                let pool = self.remove(index);
-                self.serve(pool, now, deferred);
+                let semaphore = self.remove(index);
+                self.serve(semaphore, now, deferred);
             }
             if let Some((deadline, index)) = self.earliest_in(chunk) {
                 self.check_by(index, deadline);
@@ -470,7 +496,7 @@ impl<K: Clone> Shard<K> {
         self.timer.clear();
         if self.grants.is_empty() && self.waiters.is_empty() {
             (self.grants, self.waiters, self.check_at, self.checks) = Default::default();
-            self.pools.clear_inline();
+            self.semaphores.clear_inline();
         }
         self.check_at.truncate(self.grants.chunk_count());
         self.check_at.shrink_beyond(KEPT_CHECKS);
@@ -482,16 +508,17 @@ impl<K: Clone> Shard<K> {
         Stats { grants: self.granted, releases, held, ..self.stats }
     }
 
-    /// Returns the pools that have waiters.
-    pub(super) fn queues(&self) -> Vec<Queue<PoolKey<K>>> {
-        // Most shards have no waiters, so their pools need no scan.
-        let pools = self.pools.iter().take(if self.stats.waiting == 0 { 0 } else { usize::MAX });
-        let queue = |(index, pool): (usize, &Pool<K>)| Queue {
-            key: pool.key.clone(),
-            needs_one: pool.is_permit,
+    /// Returns the semaphores that have waiters.
+    pub(super) fn queues(&self) -> Vec<Queue<StoredKey<K>>> {
+        // Most shards have no waiters, so their semaphores need no scan.
+        let semaphores =
+            self.semaphores.iter().take(if self.stats.waiting == 0 { 0 } else { usize::MAX });
+        let queue = |(index, semaphore): (usize, &Semaphore<K>)| Queue {
+            key: semaphore.key.clone(),
+            needs_one: semaphore.is_permit,
             holders: self.grants_of(index).map(|(_, grant)| (grant.id, grant.serial)).collect(),
-            waiters: pool.waiters().map(|index| self.waiters[index].request.id).collect(),
+            waiters: semaphore.waiters().map(|index| self.waiters[index].request.id).collect(),
         };
-        pools.filter(|(_, pool)| pool.has_waiters()).map(queue).collect()
+        semaphores.filter(|(_, semaphore)| semaphore.has_waiters()).map(queue).collect()
     }
 }

@@ -5,7 +5,7 @@ use core::{array, mem};
 
 use crossbeam_utils::CachePadded;
 
-use super::pools::{Address, PoolKey};
+use super::semaphores::{Address, StoredKey};
 use super::shard::{Deferred, Shard};
 use crate::collections::key_index::Search;
 use crate::key::{Key, is_standard};
@@ -36,15 +36,15 @@ pub(super) struct PermitTable<K> {
     shards: [Box<CachePadded<Lock<Shard<K>>>>; SHARDS as usize],
 }
 
-/// The result of looking for a key's pool.
+/// The result of looking for a key's semaphore.
 pub(super) struct Lookup<'a, K: Key> {
-    pub(super) pool: Option<usize>,
-    /// The key for a new pool, if it had to be cloned in advance. Drop it after the lock.
-    copy: Option<PoolKey<K>>,
+    pub(super) semaphore: Option<usize>,
+    /// The key for a new semaphore, if it had to be cloned in advance. Drop it after the lock.
+    copy: Option<StoredKey<K>>,
     _pin: Option<Pin<'a, K>>,
 }
 
-/// Keeps the idle pools of a hash, until it is dropped after the lock.
+/// Keeps the idle semaphores of a hash, until it is dropped after the lock.
 struct Pin<'a, K: Key>(&'a PermitTable<K>, Address);
 
 impl<K: Key> Drop for Pin<'_, K> {
@@ -54,7 +54,7 @@ impl<K: Key> Drop for Pin<'_, K> {
         // The request may be queued by now, and would lose its place if a key's `Drop` panicked.
         panics::catch(|| {
             table.update(at.shard(), |shard, _, later| {
-                shard.pools.unpin(at.index_hash(), &mut later.keys);
+                shard.semaphores.unpin(at.index_hash(), &mut later.keys);
             });
         });
     }
@@ -63,11 +63,11 @@ impl<K: Key> Drop for Pin<'_, K> {
 impl<K: Key> Lookup<'_, K> {
     #[inline(always)]
     pub(super) fn or_insert(&mut self, shard: &mut Shard<K>, at: Address, key: &K) -> usize {
-        if let Some(pool) = self.pool {
-            return pool;
+        if let Some(semaphore) = self.semaphore {
+            return semaphore;
         }
-        let key = self.copy.take().unwrap_or_else(|| PoolKey::Standard(key.clone()));
-        shard.pools.insert(at, key)
+        let key = self.copy.take().unwrap_or_else(|| StoredKey::Standard(key.clone()));
+        shard.semaphores.insert(at, key)
     }
 }
 
@@ -88,7 +88,7 @@ impl<K: Key> PermitTable<K> {
         self.shards[usize::from(number) % self.shards.len()].lock()
     }
 
-    /// Locks a key's shard and looks for its pool. If the caller `inserts`, the result can make a missing one.
+    /// Locks a key's shard and looks for its semaphore. If the caller `inserts`, the result can make a missing one.
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn find(
         &self,
@@ -98,8 +98,8 @@ impl<K: Key> PermitTable<K> {
     ) -> (Lookup<'_, K>, impl DerefMut<Target = Shard<K>>) {
         if is_standard::<K>() {
             let shard = self.lock(at.shard());
-            let pool = shard.pools.find_standard(at, key);
-            return (Lookup { pool, copy: None, _pin: None }, shard);
+            let semaphore = shard.semaphores.find_standard(at, key);
+            return (Lookup { semaphore, copy: None, _pin: None }, shard);
         }
         let hash = at.index_hash();
         let (mut copy, mut pin, mut had_match) = (None, None, false);
@@ -108,19 +108,19 @@ impl<K: Key> PermitTable<K> {
                 // Dropped now, because a panic after the request was queued would lose its place.
                 drop(copy.take());
             } else if inserts && copy.is_none() {
-                copy = Some(PoolKey::Custom(Arc::new(key.clone())));
+                copy = Some(StoredKey::Custom(Arc::new(key.clone())));
             }
             let mut shard = self.lock(at.shard());
             if mem::replace(&mut had_match, has_match) && pin.is_none() {
-                // The pool was removed while `Eq` ran. A thread that unlocks and locks again could do that every time.
-                shard.pools.pinned.push(hash);
+                // The semaphore was removed while `Eq` ran. A thread that unlocks and locks again could do that every time.
+                shard.semaphores.pinned.push(hash);
                 pin = Some(Pin(self, at));
             }
             shard
         };
-        let (shard, pool) =
-            Search::new(hash).find(lock, drop, |other: &PoolKey<K>| **other == *key);
-        (Lookup { pool, copy, _pin: pin }, shard)
+        let (shard, semaphore) =
+            Search::new(hash).find(lock, drop, |other: &StoredKey<K>| **other == *key);
+        (Lookup { semaphore, copy, _pin: pin }, shard)
     }
 
     /// Changes a shard at the current time, and then wakes the waiters that were served.

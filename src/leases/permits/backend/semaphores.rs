@@ -12,7 +12,7 @@ use crate::table::store::hash::Hash;
 /// Ends a list of grants.
 pub(super) const NONE: usize = usize::MAX;
 
-/// Where to look for a key's semaphore, or for its read-write lock.
+/// Where to look for the semaphore of a key's permits, or for that of its readers and writers.
 #[derive(Clone, Copy)]
 pub(super) struct Address {
     pub(super) hash: Hash,
@@ -30,7 +30,7 @@ impl Address {
         (self.hash.bits() >> 48) as u16
     }
 
-    /// Returns the hash for the shard's index, whose top bit keeps a key's two pools apart.
+    /// Returns the hash for the shard's index, whose top bit keeps a key's two semaphores apart.
     #[inline(always)]
     pub(super) fn index_hash(self) -> u64 {
         self.hash.bits() & u64::MAX >> 1 | u64::from(self.is_permit) << 63
@@ -39,13 +39,13 @@ impl Address {
 
 /// A key that can be cloned without running user code.
 #[derive(Clone)]
-pub(super) enum PoolKey<K> {
+pub(super) enum StoredKey<K> {
     /// A string or an integer.
     Standard(K),
     Custom(Arc<K>),
 }
 
-impl<K> Deref for PoolKey<K> {
+impl<K> Deref for StoredKey<K> {
     type Target = K;
 
     #[inline(always)]
@@ -57,9 +57,10 @@ impl<K> Deref for PoolKey<K> {
     }
 }
 
-/// One key's semaphore or read-write lock. It exists while it has a holder, and [may stay](Pools::retire) after that.
-pub(super) struct Pool<K> {
-    pub(super) key: PoolKey<K>,
+/// The holders and the queue of one key's permits, or of its readers and writers. It exists while it has a holder, and
+/// [may stay](Semaphores::retire) after that.
+pub(super) struct Semaphore<K> {
+    pub(super) key: StoredKey<K>,
     pub(super) is_permit: bool,
     /// The head of the list of its grants.
     pub(super) newest_grant: usize,
@@ -71,16 +72,16 @@ pub(super) struct Pool<K> {
     crowd: Option<Box<Crowd>>,
 }
 
-/// What a pool needs only if several requests meet.
+/// What a semaphore needs only if several requests meet.
 #[derive(Default)]
 struct Crowd {
     /// The free slots below `unused`.
     free: Vec<u16>,
-    /// The shard's waiters for this pool, by arrival.
+    /// The shard's waiters for this semaphore, by arrival.
     queue: BTreeMap<u64, usize>,
 }
 
-impl<K> Pool<K> {
+impl<K> Semaphore<K> {
     /// Returns a slot for one more holder if there is room. Ignores the queue. The caller adds the grant.
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn admit(&mut self, role: Role) -> Option<u16> {
@@ -141,36 +142,36 @@ impl<K> Pool<K> {
     }
 }
 
-/// The position of [`Pools::inline`].
+/// The position of [`Semaphores::inline`].
 const INLINE: usize = usize::MAX;
 
-/// The pools of a shard, by position.
+/// The semaphores of a shard, by position.
 #[repr(C)]
-pub(super) struct Pools<K> {
-    /// Most shards have one pool at a time. With a standard key it is stored here, so that its requests write no hash chain.
-    inline: Option<Pool<K>>,
-    /// The other pools. Each has a holder, unless it is pinned.
-    pub(super) index: KeyIndex<Pool<K>>,
-    /// The hashes whose pools stay while they are idle, once for each search that needs that.
+pub(super) struct Semaphores<K> {
+    /// Most shards have one semaphore at a time. With a standard key it is stored here, so that its requests write no hash chain.
+    inline: Option<Semaphore<K>>,
+    /// The other semaphores. Each has a holder, unless it is pinned.
+    pub(super) index: KeyIndex<Semaphore<K>>,
+    /// The hashes whose semaphores stay while they are idle, once for each search that needs that.
     pub(super) pinned: Vec<u64>,
 }
 
-impl<K> Pools<K> {
+impl<K> Semaphores<K> {
     pub(super) fn new() -> Self {
         Self { inline: None, index: KeyIndex::new(), pinned: Vec::new() }
     }
 
-    /// Drops the idle pool of a shard that has no grants.
+    /// Drops the idle semaphore of a shard that has no grants.
     pub(super) fn clear_inline(&mut self) {
         self.inline = None;
     }
 
-    /// Returns all pools and their positions.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (usize, &Pool<K>)> {
-        self.inline.iter().map(|pool| (INLINE, pool)).chain(self.index.iter())
+    /// Returns all semaphores and their positions.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (usize, &Semaphore<K>)> {
+        self.inline.iter().map(|semaphore| (INLINE, semaphore)).chain(self.index.iter())
     }
 
-    /// Returns the position of the pool for a key whose `Eq` may run under the lock.
+    /// Returns the position of the semaphore for a key whose `Eq` may run under the lock.
     #[inline(always)]
     pub(super) fn find_standard(&self, at: Address, key: &K) -> Option<usize>
     where
@@ -181,14 +182,14 @@ impl<K> Pools<K> {
         }
         // An empty index is not searched, as that would fetch its buckets.
         (self.index.len() > 0).then_some(())?;
-        self.index.position_of(at.index_hash(), |pool| *pool.key == *key)
+        self.index.position_of(at.index_hash(), |semaphore| *semaphore.key == *key)
     }
 
-    /// Adds a pool for a key that has none, and returns its position.
+    /// Adds a semaphore for a key that has none, and returns its position.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(super) fn insert(&mut self, at: Address, key: PoolKey<K>) -> usize {
+    pub(super) fn insert(&mut self, at: Address, key: StoredKey<K>) -> usize {
         let is_permit = at.is_permit;
-        let pool = Pool {
+        let semaphore = Semaphore {
             key,
             is_permit,
             newest_grant: NONE,
@@ -198,60 +199,61 @@ impl<K> Pools<K> {
             crowd: None,
         };
         // A user's key may own resources, so it is neither kept while idle nor dropped here.
-        if matches!(pool.key, PoolKey::Custom(_)) || self.inline.as_ref().is_some_and(Pool::is_held)
+        if matches!(semaphore.key, StoredKey::Custom(_))
+            || self.inline.as_ref().is_some_and(Semaphore::is_held)
         {
-            return self.index.insert(at.index_hash(), pool);
+            return self.index.insert(at.index_hash(), semaphore);
         }
-        self.inline = Some(pool);
+        self.inline = Some(semaphore);
         INLINE
     }
 
-    /// Removes a pool that has lost its last holder, and returns its key. The inline pool stays until it is replaced, so
+    /// Removes a semaphore that has lost its last holder, and returns its key. The inline semaphore stays until it is replaced, so
     /// that a recurring key is not cloned again.
     #[inline(always)]
-    pub(super) fn retire(&mut self, index: usize) -> Option<PoolKey<K>> {
-        // A crowd would hand out its slots in another order than a new pool.
+    pub(super) fn retire(&mut self, index: usize) -> Option<StoredKey<K>> {
+        // A crowd would hand out its slots in another order than a new semaphore.
         let stays = index == INLINE && self[index].crowd.is_none();
         if stays { None } else { self.remove_unless_pinned(index) }
     }
 
-    /// Removes an idle pool and returns its key, unless its hash is pinned.
-    pub(super) fn remove_unless_pinned(&mut self, index: usize) -> Option<PoolKey<K>> {
+    /// Removes an idle semaphore and returns its key, unless its hash is pinned.
+    pub(super) fn remove_unless_pinned(&mut self, index: usize) -> Option<StoredKey<K>> {
         if index == INLINE {
-            return self.inline.take().map(|pool| pool.key);
+            return self.inline.take().map(|semaphore| semaphore.key);
         }
         (!self.pinned.contains(&self.index.id(index).hash)).then(|| self.index.remove(index).key)
     }
 
-    /// Ends one pin of a hash. Adds the keys of the pools that only this one has kept.
-    pub(super) fn unpin(&mut self, hash: u64, keys: &mut Vec<PoolKey<K>>) {
+    /// Ends one pin of a hash. Adds the keys of the semaphores that only this one has kept.
+    pub(super) fn unpin(&mut self, hash: u64, keys: &mut Vec<StoredKey<K>>) {
         let pin = self.pinned.iter().position(|it| *it == hash).expect("it was pinned");
         self.pinned.swap_remove(pin);
-        for pool in Vec::from_iter(self.index.with_hash(hash)) {
-            if !self.index[pool].is_held() {
-                keys.extend(self.remove_unless_pinned(pool));
+        for semaphore in Vec::from_iter(self.index.with_hash(hash)) {
+            if !self.index[semaphore].is_held() {
+                keys.extend(self.remove_unless_pinned(semaphore));
             }
         }
     }
 }
 
-impl<K> Index<usize> for Pools<K> {
-    type Output = Pool<K>;
+impl<K> Index<usize> for Semaphores<K> {
+    type Output = Semaphore<K>;
 
     #[inline(always)]
-    fn index(&self, at: usize) -> &Pool<K> {
+    fn index(&self, at: usize) -> &Semaphore<K> {
         match &self.inline {
-            Some(pool) if at == INLINE => pool,
+            Some(semaphore) if at == INLINE => semaphore,
             _ => &self.index[at],
         }
     }
 }
 
-impl<K> IndexMut<usize> for Pools<K> {
+impl<K> IndexMut<usize> for Semaphores<K> {
     #[inline(always)]
-    fn index_mut(&mut self, at: usize) -> &mut Pool<K> {
+    fn index_mut(&mut self, at: usize) -> &mut Semaphore<K> {
         match &mut self.inline {
-            Some(pool) if at == INLINE => pool,
+            Some(semaphore) if at == INLINE => semaphore,
             _ => &mut self.index[at],
         }
     }
@@ -262,29 +264,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_inline_pool_is_kept_while_it_is_idle() {
+    fn only_the_inline_semaphore_is_kept_while_it_is_idle() {
         let at = |key| Address { hash: Hash::from_bits(key), is_permit: true };
-        let hold = |pools: &mut Pools<u64>, key: PoolKey<u64>| {
-            let pool = pools.insert(at(*key), key);
-            pools[pool].newest_grant = 0;
-            pool
+        let hold = |semaphores: &mut Semaphores<u64>, key: StoredKey<u64>| {
+            let semaphore = semaphores.insert(at(*key), key);
+            semaphores[semaphore].newest_grant = 0;
+            semaphore
         };
-        let mut pools = Pools::new();
-        let keys = [PoolKey::Custom(Arc::new(1)), PoolKey::Standard(2), PoolKey::Standard(3)];
-        let held = keys.map(|key| hold(&mut pools, key));
+        let mut semaphores = Semaphores::new();
+        let keys = [StoredKey::Custom(Arc::new(1)), StoredKey::Standard(2), StoredKey::Standard(3)];
+        let held = keys.map(|key| hold(&mut semaphores, key));
         assert_eq!(
-            [2, 3].map(|key| pools.find_standard(at(key), &key)),
+            [2, 3].map(|key| semaphores.find_standard(at(key), &key)),
             [Some(INLINE), Some(held[2])]
         );
-        assert_eq!(pools.iter().count(), 3);
-        let retire = |pool: usize| {
-            pools[pool].newest_grant = NONE;
-            pools.retire(pool).map(|key| *key)
+        assert_eq!(semaphores.iter().count(), 3);
+        let retire = |semaphore: usize| {
+            semaphores[semaphore].newest_grant = NONE;
+            semaphores.retire(semaphore).map(|key| *key)
         };
         assert_eq!(held.map(retire), [Some(1), None, Some(3)]);
-        assert_eq!(pools.find_standard(at(2), &2), Some(INLINE));
-        assert_eq!(pools.find_standard(Address { is_permit: false, ..at(2) }, &2), None);
-        assert_eq!(hold(&mut pools, PoolKey::Standard(4)), INLINE);
-        assert_eq!(pools.find_standard(at(2), &2), None);
+        assert_eq!(semaphores.find_standard(at(2), &2), Some(INLINE));
+        assert_eq!(semaphores.find_standard(Address { is_permit: false, ..at(2) }, &2), None);
+        assert_eq!(hold(&mut semaphores, StoredKey::Standard(4)), INLINE);
+        assert_eq!(semaphores.find_standard(at(2), &2), None);
     }
 }
