@@ -33,10 +33,6 @@ impl<At: Copy + Ord, T> Deadlines<At, T> {
         self.values.remove(key)
     }
 
-    pub(crate) fn clear(&mut self) {
-        self.values = Tree::default();
-    }
-
     /// Returns the earliest deadline.
     pub(crate) fn first(&self) -> Option<At> {
         self.values.first().map(|key| key.at)

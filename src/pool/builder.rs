@@ -17,6 +17,7 @@ use crate::sync::std_arc::Arc;
 use crate::sync::stop_signal::StopSignal;
 use crate::threads::fork;
 use crate::threads::{RunError, ThreadSettings, ThreadSupervisor, thread_setters};
+use crate::timers::UnsweptTimeouts;
 
 impl Pool {
     /// Starts a pool that runs up to `threads` closures at once. A closure that neither returns nor
@@ -133,6 +134,7 @@ impl Builder {
         let shared = Arc::new(Shared {
             state,
             clock,
+            timeouts: UnsweptTimeouts::new(),
             supervisor,
             done: StopSignal::new(),
             others_done: StopSignal::new(),

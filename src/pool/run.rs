@@ -1,19 +1,18 @@
 //! The caller's side of a submitted closure.
 
-use core::fmt;
 use core::pin::{Pin, pin};
-use core::task::{Context, Poll, ready};
+use core::task::{Context, Poll, Waker, ready};
 use core::time::Duration;
+use core::{fmt, mem};
 
 use super::clock::PoolClock;
 use super::error::PoolError;
 use super::state::Shared;
 use super::task::{Caller, TaskRef};
-use crate::collections::deadlines::DeadlineKey;
 use crate::sync::block_on::block_until;
 use crate::sync::std_arc::Arc;
 use crate::threads::OwnSeat;
-use crate::timers::Timeout;
+use crate::timers::{Timeout, TimeoutEntry};
 
 /// The result of a closure that was submitted to a [`Pool`](super::Pool): await it in a task, or [wait](Self::wait) for
 /// it in a thread.
@@ -42,7 +41,7 @@ pub(super) struct Submitted {
     /// Its index in the queue.
     index: usize,
     /// Its entry among the supervisor's timeouts.
-    timer: Option<DeadlineKey<u64>>,
+    timer: Option<TimeoutEntry>,
 }
 
 const COMPLETED: &str = "the result of a closure was already returned";
@@ -74,7 +73,7 @@ impl Submitted {
                 PoolClock::Of(time) => ready!(timeout.poll(time, cx)),
                 PoolClock::System(_) if timeout.is_zero() || clock.now() >= tick => {}
                 PoolClock::System(_) => {
-                    self.set_timer(tick);
+                    self.set_timer(tick, cx.waker());
                     return Poll::Pending;
                 }
             }
@@ -84,16 +83,11 @@ impl Submitted {
         Poll::Ready(Err(error))
     }
 
+    /// Replaces the entry, as the task may have another waker.
     #[inline]
-    fn set_timer(&mut self, tick: u64) {
-        if self.timer.is_none() {
-            let mut state = self.pool.state.lock();
-            self.timer = Some(state.timeouts.insert(tick, self.task.clone()));
-            if tick < state.next_scan {
-                state.next_scan = tick;
-                self.pool.supervisor.wake();
-            }
-        }
+    fn set_timer(&mut self, tick: u64, waker: &Waker) {
+        let Shared { timeouts, supervisor, .. } = &*self.pool;
+        self.timer = Some(timeouts.add(tick, waker.clone(), &|| supervisor.wake()));
     }
 
     #[inline]
@@ -109,8 +103,9 @@ impl Submitted {
 impl Drop for Submitted {
     #[inline]
     fn drop(&mut self) {
-        if let Some(timer) = self.timer.filter(|_| !self.pool.is_inherited()) {
-            self.pool.state.lock().timeouts.remove(timer);
+        if self.timer.is_some() && self.pool.is_inherited() {
+            // A thread that stayed behind in the fork may hold the lock of its stripe.
+            mem::forget(self.timer.take());
         }
     }
 }

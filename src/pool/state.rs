@@ -17,7 +17,6 @@ use super::clock::PoolClock;
 use super::error::PoolError;
 use super::queue::Queue;
 use super::task::{Notice, TaskRef};
-use crate::collections::deadlines::Deadlines;
 use crate::sync::Lock;
 use crate::sync::close_signal::CloseListener;
 use crate::sync::parker::Parker;
@@ -25,10 +24,13 @@ use crate::sync::std_arc::Arc;
 use crate::sync::stop_signal::StopSignal;
 use crate::threads::{Errand, ThreadSupervisor, Watchdog};
 use crate::threads::{fork, log};
+use crate::timers::UnsweptTimeouts;
 
 pub(super) struct Shared {
     pub(super) state: Lock<State>,
     pub(super) clock: PoolClock,
+    /// The timeouts of tasks that await a result, on the system clock. Their locks come after that of `state`.
+    pub(super) timeouts: UnsweptTimeouts,
     pub(super) supervisor: Arc<ThreadSupervisor>,
     /// Is raised when the pool has stopped.
     pub(super) done: StopSignal,
@@ -59,8 +61,6 @@ pub(super) struct State {
     pub(super) scan_interval: u64,
     /// The shortest validity of the leases that have begun since the last scan.
     pub(super) shortest_validity: u64,
-    /// The timeouts of tasks that await a result, on the system clock.
-    pub(super) timeouts: Deadlines<u64, TaskRef>,
     /// The tick until which the supervisor sleeps.
     pub(super) next_scan: u64,
     pub(super) phase: Phase,
@@ -118,7 +118,6 @@ impl State {
             last_token: 0,
             scan_interval: u64::MAX,
             shortest_validity: u64::MAX,
-            timeouts: Deadlines::default(),
             next_scan: u64::MAX,
             phase: Phase::Open,
             supervisor,

@@ -56,10 +56,8 @@ impl Supervision {
         // Retire the workers that have been idle for long, or all idle ones of a closed pool.
         next = next.min(self.retire(&mut state, now));
         // Wake the tasks whose timeouts have passed. Each cancels its own closure.
-        while let Some(task) = state.timeouts.pop_due(now) {
-            pool.wake_later(Vec::from_iter(task.waker()));
-        }
-        next = next.min(state.timeouts.first().unwrap_or(u64::MAX));
+        pool.wake_later(pool.timeouts.take_due(now));
+        next = next.min(pool.timeouts.next_tick());
         // Keep the deadline of a shutdown, and stop the pool if it has come or no work is left.
         if let Phase::ShuttingDown(deadline) = state.phase {
             next = next.min(deadline);
@@ -168,7 +166,6 @@ impl Supervision {
             return (state.seats.len() == state.hung + waiting && !state.needs_thread(), false);
         }
         state.phase = Phase::Stopped;
-        state.timeouts.clear();
         (true, true)
     }
 

@@ -277,11 +277,6 @@ impl Task<dyn Payload> {
         }
     }
 
-    #[inline]
-    pub(super) fn waker(&self) -> Option<Waker> {
-        self.state.lock().notice.waker.take()
-    }
-
     /// Records that the caller has left. `dequeue` is called if that cancels the closure before its start.
     pub(super) fn leave(&self, caller: Caller, dequeue: impl FnOnce()) {
         let mut state = self.state.lock();

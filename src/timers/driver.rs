@@ -8,6 +8,7 @@ use std::io;
 
 use super::offloaded::Offloaded;
 use super::queue::Timers;
+use super::stripes::Stripes;
 use super::sweeper::{Sweeper, SweeperThread};
 use crate::clock::TickRate;
 use crate::error::TryAcquireError;
@@ -16,6 +17,7 @@ use crate::sync::close_signal::CloseSignal;
 use crate::sync::panics::catch;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_once::OnceLock;
+use crate::sync::wake::WakeOnDrop;
 use crate::threads::alarm::Alarm;
 use crate::threads::shared_thread::Job;
 
@@ -58,6 +60,7 @@ pub(crate) struct TimeDriver {
     pub(crate) is_system_time: bool,
     /// The sweeper of a forked child wakes this first.
     pub(crate) after_fork: OnceLock<Waker>,
+    pub(super) timeouts: Stripes,
 }
 
 impl TimeDriver {
@@ -74,6 +77,7 @@ impl TimeDriver {
             is_simulated: sweeper.is_by_hand(),
             is_system_time: false,
             after_fork: OnceLock::new(),
+            timeouts: Stripes::default(),
             sweeper,
             rate,
             max_term,
@@ -162,10 +166,22 @@ impl TimeDriver {
     pub(crate) fn start(&self, job: Weak<dyn Job>, after_fork: &dyn Fn()) -> io::Result<()> {
         self.sweeper.start(job, &self.alarm, &|| {
             after_fork();
-            if let Some(waker) = self.after_fork.get() {
-                self.timers.set(0, waker.clone());
-            }
+            // Even without a waker: the parent may have fired the timer of a stripe, and not have visited that yet.
+            self.timers.set(0, self.after_fork.get().unwrap_or(Waker::noop()).clone());
         })
+    }
+
+    /// Fires the timers that are due, and then the timeouts. Beyond `at_most` of each, they stay due.
+    ///
+    /// Returns whether any was due.
+    pub(crate) fn fire(&self, now: u64, at_most: usize) -> bool {
+        let was_due = self.timers.fire(now, at_most);
+        // A due timeout has a due timer. At the end of the clock, the timers do not tell.
+        if was_due || now == u64::MAX {
+            let due = self.timeouts.take_due(&self.timers, now, at_most);
+            due.into_iter().map(WakeOnDrop::new).for_each(drop);
+        }
+        was_due
     }
 
     /// Runs one round of the sweeper, as [`Job::run`]. The round ends with [`plan_sleep`](Self::plan_sleep).

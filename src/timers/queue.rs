@@ -123,7 +123,7 @@ impl Timers {
     /// Wakes the tasks whose ticks have come, the earliest first. Beyond `at_most`, timers stay due.
     ///
     /// Returns whether any was due.
-    pub(crate) fn fire(&self, now: u64, at_most: usize) -> bool {
+    pub(super) fn fire(&self, now: u64, at_most: usize) -> bool {
         if self.next() > now {
             return false;
         }

@@ -30,7 +30,7 @@ struct Standalone<C> {
 impl<C: Clock> Standalone<C> {
     /// Fires up to `at_most` timers that are due, and returns the tick of the next one.
     fn fire(&self, at_most: usize) -> Option<u64> {
-        self.driver.timers.fire(self.clock.now(), at_most);
+        self.driver.fire(self.clock.now(), at_most);
         Some(self.driver.timers.next()).filter(|tick| *tick < u64::MAX)
     }
 }

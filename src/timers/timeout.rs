@@ -1,13 +1,12 @@
 //! The timeout of a request that can be awaited in a task or waited for in a thread.
 
 use core::num::NonZeroU64;
-use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
 use std::time::Instant;
 
 use super::base::Timebase;
-use super::sleep::Sleep;
+use super::stripes::{Entry, Stripe};
 use crate::clock::TickRate;
 use crate::sync::std_arc::Arc;
 use crate::sync::time;
@@ -18,10 +17,22 @@ use crate::sync::time;
 pub(crate) struct Timeout {
     /// `None`: the request waits forever.
     pub(crate) limit: Option<Duration>,
-    /// The tick at which the limit has passed, once a task has started to wait.
-    tick: Option<NonZeroU64>,
-    /// Boxed, because most requests never wait.
-    sleep: Option<Box<Sleep>>,
+    stage: Stage,
+}
+
+/// Takes two words, as every request has one.
+enum Stage {
+    /// Nothing wakes the task. Has the tick at which the limit has passed, once the task has started to wait.
+    Unset(Option<NonZeroU64>),
+    /// The entry has that tick, and wakes the task then.
+    Set(Entry),
+}
+
+impl Default for Stage {
+    #[inline]
+    fn default() -> Self {
+        Self::Unset(None)
+    }
 }
 
 impl Timeout {
@@ -34,13 +45,13 @@ impl Timeout {
     /// Returns whether a task has started to wait.
     #[inline]
     pub(crate) fn is_running(&self) -> bool {
-        self.tick.is_some()
+        !matches!(self.stage, Stage::Unset(None))
     }
 
     /// Returns whether dropping the timeout has anything to do.
     #[inline]
     pub(crate) fn has_timer(&self) -> bool {
-        self.sleep.is_some()
+        matches!(self.stage, Stage::Set(_))
     }
 
     /// Returns the deadline for a thread that blocks now. [`poll`](Self::poll) stays pending from here on.
@@ -53,7 +64,10 @@ impl Timeout {
     pub(crate) fn start(&mut self, rate: TickRate, now: impl FnOnce() -> u64) -> Option<u64> {
         let limit = self.limit?;
         let tick = || NonZeroU64::MIN.saturating_add(now().saturating_add(rate.ticks_floor(limit)));
-        Some(self.tick.get_or_insert_with(tick).get())
+        Some(match &mut self.stage {
+            Stage::Unset(started) => started.get_or_insert_with(tick).get(),
+            Stage::Set(entry) => entry.tick(),
+        })
     }
 
     /// Returns `Ready` once the limit has passed since the start, which is the first call at the latest.
@@ -67,8 +81,39 @@ impl Timeout {
     }
 
     fn poll_timer(&mut self, time: &Arc<dyn Timebase>, cx: &mut Context<'_>) -> Poll<()> {
-        let Some(tick) = self.start(time.rate(), || time.now()) else { return Poll::Pending };
-        Pin::new(self.sleep.get_or_insert_with(|| Box::new(Sleep::until(time.clone(), tick))))
-            .poll(cx)
+        let driver = time.driver();
+        let now = time.now();
+        let Some(tick) = self.start(driver.rate, || now) else { return Poll::Pending };
+        if now < tick {
+            if !driver.sweeper.is_started() {
+                // If the system refuses to start the thread, the next request for a lease reports that.
+                let _ = time.clone().start_sweeper();
+            }
+            // Each poll replaces the entry, as the task may have another waker.
+            let stripe = driver.timeouts.own().get_or_init(|| new_stripe(time));
+            let entry = Entry::new(stripe, &driver.timers, tick, cx.waker().clone(), &|| ());
+            self.stage = Stage::Set(entry);
+            // Another thread may have advanced a manual clock and swept just before the entry was added.
+            if driver.is_system_time || time.now() < tick {
+                return Poll::Pending;
+            }
+        }
+        self.stage = Stage::Unset(NonZeroU64::new(tick));
+        Poll::Ready(())
     }
+}
+
+#[cold]
+fn new_stripe(time: &Arc<dyn Timebase>) -> Arc<Stripe> {
+    if !time.driver().is_simulated {
+        return Arc::new(Stripe::new(None));
+    }
+    // A test may jump to the next timer, as a paused runtime does. So the last timeout takes the stripe's timer with it.
+    let time = Arc::downgrade(time);
+    let on_empty = move |stripe: &Stripe| {
+        if let Some(time) = time.upgrade() {
+            stripe.clear_idle_timer(&time.driver().timers);
+        }
+    };
+    Arc::new(Stripe::new(Some(Box::new(on_empty))))
 }

@@ -6,6 +6,7 @@ mod readers;
 mod reports;
 mod requests;
 mod simulation;
+mod timeouts;
 mod uses;
 mod values;
 

@@ -22,4 +22,5 @@ mod shards;
 mod support;
 mod table;
 mod threads;
+mod timeouts;
 mod values;

@@ -2,6 +2,7 @@
 
 use std::hint::black_box;
 use std::sync::Arc;
+use std::task::Waker;
 use std::thread;
 use std::time::Duration;
 
@@ -9,8 +10,9 @@ use leasehold::pool::{Pool, PoolError};
 use leasehold::runner::RunError;
 
 use super::{Gated, Rig};
-use crate::support::TERM;
+use crate::support::channel::channel;
 use crate::support::hazards::{Allowance, OnDrop, PATIENCE, Trap, eventually, resolve};
+use crate::support::{TERM, Task};
 
 #[test]
 fn threads_have_the_name_and_the_stack_that_were_set() {
@@ -94,4 +96,19 @@ fn deadlines_on_the_system_clock_need_no_further_thread() {
     }
     resolve(pool.shutdown(Duration::from_millis(100)));
     assert_eq!(stuck.wait(), Err(PoolError::Interrupted));
+}
+
+/// On the system clock, the supervisor fires the timeouts, in turns of 2,048.
+#[test]
+fn thousands_of_timeouts_wake_their_latest_wakers_after_an_earlier_one_was_cancelled() {
+    let pool = Pool::builder(1, 100 * TERM).max_capacity(5_000).build().unwrap();
+    let (_gate, closed) = channel::<()>();
+    let _busy = pool.run(move |_| closed.recv().is_ok());
+    let submit = |millis| Task::new(pool.run(|_| ()).timeout(Duration::from_millis(millis)));
+    submit(20).poll();
+    let mut tasks = Vec::from_iter((0..3_000).map(|_| submit(100)));
+    // On a slow machine, a timeout can pass between the two polls.
+    tasks.retain_mut(|task| task.poll_with(Waker::noop()).is_none() && task.poll().is_none());
+    eventually("all tasks are woken", || tasks.iter().all(Task::is_woken));
+    assert!(tasks.iter_mut().all(|task| task.poll() == Some(Err(PoolError::TimedOut))));
 }

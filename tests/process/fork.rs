@@ -6,17 +6,18 @@ use std::os::unix::net::UnixStream;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
+use std::task::Wake;
 use std::thread::ThreadId;
 use std::time::{Duration, Instant};
 
 use crate::support::channel::channel;
 use crate::support::erased::{AnyHash, on_clock};
 use crate::support::growth::grow;
-use crate::support::own_process;
 use crate::support::threads::spawn;
-use leasehold::Leases;
+use crate::support::{Task, own_process};
 use leasehold::clock::{Clock, ManualClock, QuantaClock, TickRate};
 use leasehold::table::{Causes, EndCause, HolderId, LeaseTable, Sweeper};
+use leasehold::{KeyedLock, Leases};
 
 const LONG: Duration = Duration::from_secs(30);
 const SHORT: Duration = Duration::from_millis(50);
@@ -152,6 +153,67 @@ fn a_child_that_was_forked_in_a_scan_of_a_grown_index_reclaims_every_lease() {
         drop(holder.acquire(LEASES).wait());
         wait_until(&|| leases.stats().expirations == LEASES);
     }));
+}
+
+/// Reports that it is woken, and never returns.
+struct Blocking(Arc<AtomicI64>);
+
+impl Wake for Blocking {
+    fn wake(self: Arc<Self>) {
+        self.0.store(1, Relaxed);
+        std::thread::sleep(Duration::MAX);
+    }
+}
+
+/// The sweep has taken the timer of a timeout, and is stuck in the waker of an earlier timer.
+#[test]
+fn a_child_that_was_forked_in_a_sweep_fires_the_timeouts_of_that_sweep() {
+    own_process!();
+    let clock = ManualClock::new();
+    let leases = Leases::<u64>::builder().clock(clock.clone()).build();
+    let hung = leases.holder("hung", SHORT);
+    let healthy = leases.holder("healthy", LONG);
+    let _held = (hung.permit(1, 1).wait().unwrap(), healthy.permit(2, 1).wait().unwrap());
+    let is_stuck = Arc::new(AtomicI64::new(0));
+    let mut successor = Task::new(healthy.permit(1, 1));
+    assert!(successor.poll_with(&Arc::new(Blocking(is_stuck.clone())).into()).is_none());
+    let bounded = Task::waiting(healthy.permit(2, 1).timeout(2 * SHORT));
+    clock.advance(3 * SHORT);
+    while is_stuck.load(Relaxed) == 0 {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    assert!(succeeds_in_child(|| {
+        // The first request starts the child's sweeper.
+        drop(healthy.permit(3, 1).wait());
+        while !bounded.is_woken() {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }));
+}
+
+#[test]
+fn a_timeout_of_an_old_lock_starts_the_sweeper_of_a_child() {
+    own_process!();
+    let lock = KeyedLock::<u64>::new();
+    let _held = lock.lock(1).wait();
+    // This leaves a timer behind, which is early enough for the child's timeout.
+    let limit = 10 * SHORT;
+    Task::new(lock.lock(1).timeout(limit)).poll();
+    // A sweeper that is starting or sweeping may hold a lock.
+    wait_until_other_threads_sleep();
+    assert!(succeeds_in_child(|| assert!(
+        pollster::block_on(lock.lock(1).timeout(limit)).is_err()
+    )));
+}
+
+/// Waits until this is the only thread that runs or could run.
+fn wait_until_other_threads_sleep() {
+    let is_awake = |task: &std::fs::DirEntry| {
+        !std::fs::read_to_string(task.path().join("stat")).is_ok_and(|it| it.contains(") S "))
+    };
+    while std::fs::read_dir("/proc/self/task").unwrap().flatten().filter(is_awake).count() > 1 {
+        std::thread::sleep(Duration::from_millis(1));
+    }
 }
 
 /// If two tables had one order, the keys that one lists would crowd a page of the other.

@@ -134,7 +134,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             Caller::User => (usize::MAX, budget),
         };
         // The timer of an index, of permits or of claims ends some leases, and is due again at once if others are left.
-        while rounds > 0 && self.time.timers.fire(now, chores) {
+        while rounds > 0 && self.time.fire(now, chores) {
             rounds -= 1;
         }
         let mut swept = Swept::default();

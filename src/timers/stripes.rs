@@ -1,0 +1,263 @@
+//! The timeouts of tasks, in stripes that threads select by their numbers.
+//!
+//! Nearly all timeouts are cancelled. A timer for each would take the lock of the [`Timers`] twice, and all threads share
+//! that. So a stripe has one timer, which is **no later than any of its timeouts**:
+//!
+//! 1. A task adds an [`Entry`] to its thread's stripe. It sets the timer only if that would be too late.
+//! 2. Dropping the entry, on any thread, cancels it. The timer stays, and so serves the next timeouts.
+//! 3. The timer wakes nothing. It only causes a sweep, which [visits](Stripes::take_due) the stripes after the timers. That
+//!    wakes the tasks whose ticks have come, and sets the timer again for the rest.
+//!
+//! Each step holds the stripe's lock, and takes that of the timers inside it. Wakers are cloned, woken and dropped outside
+//! of both.
+
+use core::mem::{self, ManuallyDrop};
+use core::task::Waker;
+
+use super::pending::Pending;
+use super::queue::{TimerId, Timers};
+use crate::sync::once_box::OnceBox;
+use crate::sync::std_arc::Arc;
+use crate::sync::{IS_MODEL, Lock, thread_number};
+
+const STRIPES: usize = if IS_MODEL { 2 } else { 16 };
+
+/// The stripes of one clock. Each is created with its first timeout.
+pub(super) struct Stripes(ManuallyDrop<[OnceBox<Arc<Stripe>>; STRIPES]>);
+
+impl Default for Stripes {
+    fn default() -> Self {
+        // The default of an array compiles to much more code, but a model's atomics have no constants.
+        #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
+        return Self(ManuallyDrop::new([const { OnceBox::new() }; STRIPES]));
+        #[cfg(any(leasehold_loom, leasehold_shuttle))]
+        Self(ManuallyDrop::default())
+    }
+}
+
+impl Stripes {
+    /// Returns the stripe of the calling thread.
+    #[inline]
+    pub(super) fn own(&self) -> &OnceBox<Arc<Stripe>> {
+        let mut number = thread_number::number();
+        if !thread_number::is_assigned(number) {
+            // A thread that is ending gets no number, and any stripe will do.
+            number = thread_number::get_or_assign();
+        }
+        &self.0[number % STRIPES]
+    }
+
+    /// Visits the stripes, after one of the `timers` has fired. Returns the wakers of the timeouts that are due, each
+    /// stripe's earliest first. Beyond `at_most`, a timer stays due for them.
+    pub(super) fn take_due(&self, timers: &Timers, now: u64, mut at_most: usize) -> Vec<Waker> {
+        let mut due = Vec::new();
+        for number in 0..STRIPES {
+            if let Some(stripe) = self.0[number].get() {
+                at_most -= stripe.state.lock().visit(timers, now, at_most, &mut due);
+            }
+        }
+        due
+    }
+}
+
+impl Drop for Stripes {
+    /// Drops the stripes here, so that programs do not compile their destructors again.
+    #[inline(never)]
+    fn drop(&mut self) {
+        for number in 0..STRIPES {
+            drop(mem::take(&mut self.0[number]));
+        }
+    }
+}
+
+/// Is called without the lock, after the last timeout of a stripe was cancelled.
+pub(super) type OnEmpty = Box<dyn Fn(&Stripe) + Send + Sync>;
+
+/// Its thread writes it for each timeout, so it shares no cache line with another.
+#[repr(align(64))]
+pub(super) struct Stripe {
+    state: Lock<State>,
+    on_empty: Option<OnEmpty>,
+}
+
+#[derive(Default)]
+struct State {
+    pending: ManuallyDrop<Pending>,
+    /// Is `Some` while a timeout is pending. If it has fired, a visit is about to follow.
+    timer: Option<TimerId>,
+}
+
+impl State {
+    /// Adds the wakers of due timeouts to `due`. Returns how many steps it has taken, each of which adds at most one.
+    fn visit(&mut self, timers: &Timers, now: u64, at_most: usize, due: &mut Vec<Waker>) -> usize {
+        if !self.fires_by(now) {
+            return 0;
+        }
+        let mut steps = 0;
+        while steps < at_most && matches!(self.pending.next_tick(), Some(tick) if tick <= now) {
+            steps += 1;
+            if let Some(waker) = self.pending.advance() {
+                due.push(waker);
+            }
+        }
+        // If timeouts are left over, the new timer is due at once.
+        self.set_timer(timers, self.pending.next_tick());
+        steps
+    }
+
+    #[inline]
+    fn fires_by(&self, tick: u64) -> bool {
+        matches!(self.timer, Some(timer) if timer.at <= tick)
+    }
+
+    /// Replaces the timer.
+    #[cold]
+    fn set_timer(&mut self, timers: &Timers, tick: Option<u64>) {
+        if let Some(timer) = self.timer.take() {
+            timers.clear(timer);
+        }
+        if let Some(tick) = tick {
+            self.timer = Some(timers.set(tick, Waker::noop().clone()));
+        }
+    }
+}
+
+impl Drop for State {
+    /// Drops the pages here, for the same reason as [`Stripes`] does.
+    #[inline(never)]
+    fn drop(&mut self) {
+        drop(mem::take(&mut *self.pending));
+    }
+}
+
+impl Stripe {
+    pub(super) fn new(on_empty: Option<OnEmpty>) -> Self {
+        Self { state: Lock::new(State::default()), on_empty }
+    }
+
+    /// Clears the timer, unless a timeout is pending.
+    pub(super) fn clear_idle_timer(&self, timers: &Timers) {
+        let mut state = self.state.lock();
+        if state.pending.is_empty() {
+            state.set_timer(timers, None);
+        }
+    }
+}
+
+/// A timeout in its stripe. Dropping it cancels the timeout.
+pub(crate) struct Entry {
+    stripe: Arc<Stripe>,
+    position: usize,
+}
+
+impl Entry {
+    /// Makes the sweep of `timers` wake a task at a tick. If that sets the stripe's timer, it calls `on_timer`.
+    #[inline]
+    pub(super) fn new(
+        stripe: &Arc<Stripe>,
+        timers: &Timers,
+        tick: u64,
+        waker: Waker,
+        on_timer: &dyn Fn(),
+    ) -> Self {
+        let mut state = stripe.state.lock();
+        let position = state.pending.insert(tick, waker);
+        if !state.fires_by(tick) {
+            state.set_timer(timers, Some(tick));
+            // Under the lock, as the next timeout of the stripe relies on this timer.
+            on_timer();
+        }
+        drop(state);
+        Self { stripe: stripe.clone(), position }
+    }
+
+    #[inline(never)]
+    pub(super) fn tick(&self) -> u64 {
+        self.stripe.state.lock().pending.tick(self.position)
+    }
+}
+
+impl Drop for Entry {
+    #[inline(never)]
+    fn drop(&mut self) {
+        let mut state = self.stripe.state.lock();
+        let waker = state.pending.remove(self.position);
+        let is_empty = state.pending.is_empty();
+        drop(state);
+        if let (Some(on_empty), true) = (&self.stripe.on_empty, is_empty) {
+            on_empty(&self.stripe);
+        }
+        // Last, as it runs the user's code.
+        drop(waker);
+    }
+}
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+    use crate::sync::wake::waker_fn;
+    use crate::threads::alarm::Alarm;
+
+    /// The stripes of a real clock, whose timers outlast their timeouts.
+    fn stripes() -> (Timers, Stripes, [Arc<Stripe>; 2]) {
+        let stripes = Stripes::default();
+        let create =
+            |number: usize| stripes.0[number].get_or_init(|| Arc::new(Stripe::new(None))).clone();
+        let created = [0, STRIPES - 1].map(create);
+        (Timers::new(Arc::new(Alarm::new(0))), stripes, created)
+    }
+
+    #[test]
+    fn timeouts_that_are_cancelled_share_one_timer() {
+        let (timers, _stripes, [stripe, _]) = stripes();
+        let set_and_cancel =
+            |tick| drop(Entry::new(&stripe, &timers, tick, Waker::noop().clone(), &|| ()));
+        set_and_cancel(10);
+        let timer = stripe.state.lock().timer;
+        (10..10_000).for_each(set_and_cancel);
+        assert!(timer.is_some() && stripe.state.lock().timer == timer);
+    }
+
+    /// Sweeps have small budgets, and only follow a due timer.
+    #[test]
+    fn bounded_sweeps_wake_each_timeout_that_is_due_and_no_other() {
+        for seed in 0..20 {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let (timers, stripes, created) = stripes();
+            let (wake, woken) = mpsc::channel();
+            let mut entries = Vec::new();
+            let mut now = 0;
+            for id in 0..1_500 {
+                let tick = now + random.u64(1..300);
+                let wake = wake.clone();
+                let waker = waker_fn(move || wake.send(id).unwrap());
+                entries.push((
+                    id,
+                    tick,
+                    Entry::new(&created[random.usize(..2)], &timers, tick, waker, &|| ()),
+                ));
+                while !entries.is_empty() && random.u64(..40) < seed {
+                    entries.swap_remove(random.usize(..entries.len()));
+                }
+                if random.u32(..20) > 0 {
+                    continue;
+                }
+                now += random.u64(..100);
+                while timers.fire(now, usize::MAX) {
+                    let at_most = random.usize(1..8);
+                    stripes.take_due(&timers, now, at_most).into_iter().for_each(Waker::wake);
+                    let ids = Vec::from_iter(woken.try_iter());
+                    assert!(ids.len() <= at_most);
+                    for id in ids {
+                        let index =
+                            entries.iter().position(|it| it.0 == id).expect("not cancelled");
+                        assert!(entries.swap_remove(index).1 <= now, "seed {seed}: too early");
+                    }
+                }
+                assert!(entries.iter().all(|it| it.1 > now), "seed {seed}: one is late");
+            }
+        }
+    }
+}
