@@ -34,8 +34,10 @@ struct State {
     is_scanning: bool,
 }
 
+// The methods are inline, so that only programs with reports compile them.
 impl Ticker {
     /// Returns a ticker that wakes `scan` `period` ticks after the previous scan, once it is [scheduled](Self::schedule).
+    #[inline]
     pub(super) fn new(time: &Time, period: u64, scan: Waker) -> Arc<Self> {
         let ticks = |it| time.get().rate().ticks_floor(it);
         if !time.get().is_swept_by_hand() {
@@ -52,16 +54,19 @@ impl Ticker {
     }
 
     /// Returns the current tick, less the pauses. It does not advance while the timer is overdue.
+    #[inline]
     pub(super) fn now(&self) -> u64 {
         let state = self.state.lock();
         self.time.now().min(state.timer.tick().saturating_add(self.jitter)) - state.paused
     }
 
+    #[inline]
     pub(super) fn duration(&self, ticks: u64) -> Duration {
         self.time.rate().duration_floor(ticks)
     }
 
     /// Sets the timer to one period from now.
+    #[inline]
     pub(super) fn schedule(self: &Arc<Self>) {
         let mut state = self.state.lock();
         let now = self.time.now();
@@ -71,6 +76,7 @@ impl Ticker {
         state.timer.set(&self.time, now.saturating_add(self.period), waker);
     }
 
+    #[inline]
     fn tick(self: &Arc<Self>) {
         self.schedule();
         if core::mem::replace(&mut self.state.lock().is_scanning, true) {
@@ -99,6 +105,7 @@ impl Ticker {
         reporters.staff();
     }
 
+    #[inline]
     fn run(self: &Arc<Self>) {
         wake_all([self.scan.clone()]);
         self.schedule();

@@ -32,6 +32,7 @@ impl Time {
         Self { base: OnceLock::new(), is_borrowed: false }
     }
 
+    #[inline]
     pub(super) fn of(time: Arc<dyn Timebase>) -> Self {
         Self { base: time.into(), is_borrowed: true }
     }
