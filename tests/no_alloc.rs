@@ -6,6 +6,7 @@ extern crate support;
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
+use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::support::{Task, World};
 use leasehold::claims::{Claims, PushOptions};
 use leasehold::table::{Causes, EndCause, Revoke};
 use leasehold::wheel::Wheel;
-use leasehold::{Flights, LeasedMap, Pool};
+use leasehold::{Flights, KeyedLock, KeyedRwLock, LeasedMap, Leases, Pool};
 
 struct Counting;
 
@@ -238,6 +239,41 @@ fn uncontended_permits_and_shared_leases_need_no_allocation() {
     assert_eq!(allocations, 0);
 }
 
+/// Returns a round in which so many requests queue behind a holder, and are then granted in turn.
+fn queue_and_drain<F: Future + Unpin>(count: usize, request: impl Fn() -> F) -> impl FnMut() {
+    let poll = |request: &mut F| Pin::new(request).poll(&mut Context::from_waker(Waker::noop()));
+    let mut waiters = Vec::with_capacity(count);
+    move || {
+        let held = poll(&mut request());
+        waiters.extend((0..count).map(|_| request()));
+        assert!(waiters.iter_mut().all(|waiter| poll(waiter).is_pending()));
+        drop(held);
+        assert!(waiters.drain(..).all(|mut waiter| poll(&mut waiter).is_ready()));
+    }
+}
+
+#[test]
+fn a_timeout_that_does_not_fire_needs_no_allocation() {
+    let lock = KeyedLock::<u64>::new();
+    for waiters in [1, 300] {
+        let plain = allocations_in(20, queue_and_drain(waiters, || lock.lock(1)));
+        let bounded = allocations_in(20, queue_and_drain(waiters, || lock.lock(1).timeout(DAY)));
+        assert!(bounded <= plain, "{bounded} allocations, and {plain} without timeouts");
+    }
+}
+
+#[test]
+fn a_permit_or_writer_that_waits_allocates_once() {
+    let ann = Leases::<u64>::default().holder("ann", DAY);
+    let lock = KeyedRwLock::<u64>::new();
+    for waiters in [1, 6] {
+        let permits =
+            allocations_in(100, queue_and_drain(waiters, || ann.permit(1, 1).timeout(DAY)));
+        let writers = allocations_in(100, queue_and_drain(waiters, || lock.write(1).timeout(DAY)));
+        assert_eq!([permits, writers], [100 * waiters as u64; 2]);
+    }
+}
+
 /// Returns the bytes that dropping a value frees.
 fn bytes_of<T>(value: T) -> isize {
     let before = BYTES.get();
@@ -257,6 +293,24 @@ fn a_leased_map_shrinks_with_its_entries() {
     emptied.retain(&me, |key, _| *key < 10).unwrap();
     let (full, emptied) = (bytes_of(full), bytes_of(emptied));
     assert!(emptied < full / 10, "{emptied} of {full} bytes");
+}
+
+#[test]
+fn timeouts_free_the_memory_of_a_burst_while_its_last_one_stays() {
+    let left_after_burst = |limit: Option<Duration>| {
+        let lock = KeyedLock::<u64>::new();
+        let _held = lock.lock(1).wait();
+        let request = || lock.lock(1).max_waiters(usize::MAX);
+        let wait =
+            |_| Task::waiting(limit.into_iter().fold(request(), |it, limit| it.timeout(limit)));
+        let before = BYTES.get();
+        let _last = Vec::from_iter((0..30_000).map(wait)).pop();
+        BYTES.get() - before
+    };
+    // The first run also pays for what the thread and the process set up once.
+    let [_, plain, bounded] = [Some(DAY), None, Some(DAY)].map(left_after_burst);
+    // At the peak, the timeouts take a megabyte.
+    assert!(bounded - plain < 200_000, "{bounded} bytes are left, and {plain} without timeouts");
 }
 
 #[test]

@@ -7,12 +7,14 @@
 
 pub(crate) mod hasher;
 pub(crate) mod into_key;
+pub(crate) mod sited;
 pub(crate) mod text;
 
 use core::any::TypeId;
 use core::hash::Hash;
 use core::mem::MaybeUninit;
 
+use self::sited::Sited;
 use crate::sync::UnsafeCell;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_arc::Arc;
@@ -136,14 +138,30 @@ impl<K> KeyCell<K> {
     }
 }
 
+/// Expands to whether a type is a string or a common integer in this wrapper.
+macro_rules! is_string_or_integer {
+    ($key:ty, $wrapper:ident) => {
+        is_string_or_integer!(
+            $key, $wrapper: String, &'static str, Arc<str>, u32, i32, u64, i64, usize, u128
+        )
+    };
+    ($key:ty, $wrapper:ident: $($type:ty),*) => {
+        $(TypeId::of::<$key>() == TypeId::of::<$wrapper<$type>>())||*
+    };
+}
+
 /// Returns whether the key's methods are known to be consistent, and neither to panic nor to call back.
 /// The optimiser folds this.
 #[inline(always)]
 pub(crate) fn is_standard<K: 'static>() -> bool {
-    macro_rules! is_one_of {
-        ($($type:ty),*) => { $(TypeId::of::<K>() == TypeId::of::<$type>())||* };
-    }
-    is_one_of!(String, &'static str, Arc<str>, u32, i32, u64, i64, usize, u128)
+    type Bare<K> = K;
+    is_string_or_integer!(K, Bare) || is_standard_of_lock::<K>()
+}
+
+/// Returns whether the key is a [standard](is_standard) one of a keyed lock. The optimiser folds this.
+#[inline]
+pub(crate) fn is_standard_of_lock<K: 'static>() -> bool {
+    is_string_or_integer!(K, Sited)
 }
 
 /// Returns whether `K` is a 64-bit integer. The optimiser replaces the call by its result.

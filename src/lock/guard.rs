@@ -7,10 +7,10 @@ use core::time::Duration;
 
 use super::inner::Inner;
 use super::request::{Limits, Locked};
-use super::sited::Sited;
 use super::time::Time;
 use crate::id::Token;
 use crate::key::Key;
+use crate::key::sited::Sited;
 use crate::leases::permits::{AcquireLock, SharedToken};
 use crate::leases::{Acquire, AcquireError, Holder, LockLease};
 

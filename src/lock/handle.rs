@@ -8,10 +8,10 @@ use super::inner::Inner;
 use super::report::Report;
 use super::request::Request;
 use super::several::Several;
-use super::sited::Sited;
 use super::time::Time;
 use crate::key::Key;
 use crate::key::into_key::IntoKey;
+use crate::key::sited::Sited;
 use crate::leases::Leases;
 use crate::sync::std_arc::Arc;
 

@@ -6,10 +6,10 @@ use std::collections::HashSet;
 
 use super::monitor::Monitor;
 use super::report::Callbacks;
-use super::sited::Sited;
 use super::time::{StoppedClock, Time};
 use crate::key::Key;
 use crate::key::hasher::DefaultHashBuilder;
+use crate::key::sited::Sited;
 use crate::leases::{Holder, Leases};
 use crate::sync::Mutex;
 use crate::sync::std_arc::Arc;

@@ -28,7 +28,6 @@ mod monitor;
 mod report;
 mod request;
 mod several;
-mod sited;
 mod ticker;
 mod time;
 mod unwind;

@@ -11,11 +11,11 @@ use std::collections::{HashMap, HashSet};
 use std::hash::RandomState;
 
 use super::report::{Callbacks, LogBudget, Report};
-use super::sited::Sited;
 use super::ticker::Ticker;
 use super::time::Time;
 use crate::id::{HolderId, Token};
 use crate::key::Key;
+use crate::key::sited::Sited;
 use crate::leases::{Leases, Watch};
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::{waker_fn, weak_waker};

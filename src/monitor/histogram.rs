@@ -49,7 +49,9 @@ impl Histogram {
 
     /// Adds a duration.
     pub(crate) fn record(&mut self, time: Duration) {
-        self.counts[BOUNDS.partition_point(|bound| *bound < time)] += 1;
+        // Most waits are short, and skip the search.
+        let is_short = time <= BOUNDS[0];
+        self.counts[if is_short { 0 } else { BOUNDS.partition_point(|bound| *bound < time) }] += 1;
         self.sum = self.sum.saturating_add(time);
     }
 

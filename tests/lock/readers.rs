@@ -208,3 +208,35 @@ fn readers_never_see_half_a_write() {
     });
     assert_eq!(values.each_ref().map(|it| it.load(Relaxed)), [4_000; 2]);
 }
+
+#[test]
+fn a_string_key_is_dropped_with_its_last_guard() {
+    let lock = KeyedRwLock::<Arc<str>>::new();
+    let key = Arc::<str>::from("table");
+    let writer = lock.write(key.clone()).wait();
+    let mut reader = Task::waiting(lock.read(key.clone()));
+    drop(writer);
+    drop(reader.run().unwrap());
+    assert_eq!(Arc::strong_count(&key), 1);
+}
+
+#[test]
+fn a_writer_wakes_a_crowd_of_readers_in_their_order() {
+    struct Numbered(u64, Arc<AtomicU64>);
+    impl Wake for Numbered {
+        fn wake(self: Arc<Self>) {
+            _ = self.1.compare_exchange(self.0, self.0 + 1, Relaxed, Relaxed);
+        }
+    }
+    let lock = KeyedRwLock::<u64>::new();
+    let writer = lock.write(1).wait();
+    let woken_in_order = Arc::new(AtomicU64::new(0));
+    let mut readers = Vec::from_iter((0..3_000).map(|_| Task::waiting(lock.read(1))));
+    for (number, reader) in (0..).zip(&mut readers) {
+        let waker = Arc::new(Numbered(number, woken_in_order.clone())).into();
+        assert!(reader.poll_with(&waker).is_none());
+    }
+    drop(writer);
+    assert_eq!(woken_in_order.load(Relaxed), 3_000);
+    assert!(readers.iter().all(|reader| !reader.is_woken()));
+}

@@ -1,7 +1,9 @@
 //! Models of in-process permits: the cached deadline, and the permit holder.
 
 use std::pin::Pin;
-use std::task::{Context, Poll, Waker};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use leasehold::{Cause, Leases};
@@ -101,5 +103,28 @@ fn release_against_cancellation() {
         releaser.join().unwrap();
         assert!(matches!(Pin::new(&mut second).poll(&mut cx), Poll::Ready(Ok(_))));
         outcomes.reach(format!("{} grants", world.leases.stats().grants));
+    });
+}
+
+/// A waiter is polled with another waker, which it clones without the lock, while a release serves it.
+#[test]
+fn release_against_a_change_of_waker() {
+    struct Flag(AtomicBool);
+    impl Wake for Flag {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, Relaxed);
+        }
+    }
+    explore(2, &["collected", "woken"], |outcomes| {
+        let world = World::new();
+        let held = world.holder("ann").permit(1, 1).wait().unwrap();
+        let mut next = world.holder("bob").permit(1, 1);
+        assert!(Pin::new(&mut next).poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        let flag = Arc::new(Flag(AtomicBool::new(false)));
+        let waker = Waker::from(flag.clone());
+        let poll = move || (Pin::new(&mut next).poll(&mut Context::from_waker(&waker)), next);
+        let ((), (polled, _next)) = outcomes.race_two(move || drop(held), poll);
+        assert!(matches!(polled, Poll::Ready(Ok(_))) || flag.0.load(Relaxed));
+        outcomes.reach(if polled.is_ready() { "collected" } else { "woken" });
     });
 }

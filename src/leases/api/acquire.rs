@@ -615,7 +615,7 @@ impl<K: Key> Acquire<K> {
 impl<K: Key> Acquire<K> {
     /// Polls a request that was sent.
     #[inline(never)]
-    fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
+    pub(in crate::leases) fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
         // Most polls follow a hand-over in the index, and need no backend.
         // SAFETY: this is the request's future.
         if let Some(is_fresh) = unsafe { waiter::collect_if_heir(self.stage.sent()) } {

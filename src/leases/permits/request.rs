@@ -305,7 +305,7 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
     #[inline(never)]
     fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
         match self.sent.as_deref_mut().expect("a request was polled after it was ready") {
-            Sent::Single(request) => Pin::new(request).poll(cx).map_ok(Lease::with_token),
+            Sent::Single(request) => request.poll_sent(cx).map_ok(Lease::with_token),
             Sent::Composed(time, request) => request.poll(self.limits.timeout, time, cx),
             Sent::Failed(error) => Poll::Ready(Err(error.clone())),
         }

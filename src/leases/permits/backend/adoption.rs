@@ -1,8 +1,9 @@
 //! Grants for the [readers and writers in the index](crate::leases::index::lock), and downgrades.
 
 use super::semaphores::Address;
-use super::shard::{NEVER, PermitRequest};
+use super::shard::NEVER;
 use super::table::PermitTable;
+use super::waiters::PermitRequest;
 use crate::key::Key;
 use crate::leases::common::role::Role;
 use crate::leases::fast_path::rw_lock;
@@ -12,9 +13,11 @@ use crate::leases::state::Tenure;
 use crate::leases::state::grant::Grant;
 
 impl<K: Key> PermitTable<K> {
-    /// Adds a grant to the key's semaphore for each lock in the index that conflicts with a counted request.
+    /// Adds a grant to the key's semaphore for each lock in the index that conflicts with a counted request. Returns
+    /// whether it has added one.
     #[inline(never)]
-    pub(super) fn adopt_conflicting(&self, own: &Tenure<K>, at: Address) {
+    pub(super) fn adopt_conflicting(&self, own: &Tenure<K>, at: Address) -> bool {
+        let mut has_adopted = false;
         for occupant in rw_lock::conflicting(own, KeyHash(at.hash.bits() as u32)) {
             let lock = occupant.lease().lock().expect("a lock's index has no plain leases");
             if !lock.needs_adoption() {
@@ -36,7 +39,9 @@ impl<K: Key> PermitTable<K> {
             let role = if reads { Role::Shared(0) } else { Role::Exclusive };
             let request = PermitRequest { id: occupant.id(), role, term: NEVER, margin: 0 };
             shard.grant(semaphore, request, 0).expect("the semaphore admits it");
+            has_adopted = true;
         }
+        has_adopted
     }
 
     /// Releases a lock that another thread has seen, and serves the requests that have queued behind it.

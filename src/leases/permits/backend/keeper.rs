@@ -3,9 +3,10 @@
 //! The holder has a copy of its deadline, so that checks and most renewals take no lock. The copy is 0 once the lease is
 //! revoked or has ended.
 
+use core::ops::DerefMut;
 use core::time::Duration;
 
-use super::shard::PermitEntry;
+use super::shard::{PermitEntry, Shard};
 use super::table::PermitTable;
 use crate::key::Key;
 use crate::leases::common::error::Cause;
@@ -56,9 +57,9 @@ impl<K: Key> PermitTable<K> {
 
     /// Releases a lease that others wait for, or that may have expired.
     #[inline(never)]
-    fn release_slow(&self, lease: &PermitGrant) {
+    fn release_slow(&self, lease: &PermitGrant, locked: impl DerefMut<Target = Shard<K>>) {
         let index = lease.entry.index as usize;
-        self.update(lease.entry.shard, |shard, now, deferred| {
+        self.update_locked(lease.entry.shard, locked, |shard, now, deferred| {
             let Some((grant, stats)) = shard.find(lease) else {
                 shard.stats.stale += 1;
                 return;
@@ -149,10 +150,8 @@ impl<K: Key> Keeper for PermitTable<K> {
         let lease = lease.permit();
         let mut shard = self.lock(lease.entry.shard);
         cache(lease, 0);
-        let released = shard.try_release(lease);
+        let Some(key) = shard.try_release(lease) else { return self.release_slow(lease, shard) };
         drop(shard);
-        if released.is_none() {
-            self.release_slow(lease);
-        }
+        drop(key);
     }
 }

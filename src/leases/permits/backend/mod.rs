@@ -5,7 +5,9 @@
 //!
 //! | file | job |
 //! |---|---|
+//! | `waiters` | the requests that wait, and the FIFO queues that link them |
 //! | `semaphores` | a key's holders and queue, and the rule for admitting one more |
+//! | `deferred` | the wakers and keys that wait for a shard's lock to be released |
 //! | `shard` | the grants, waiters and deadlines of some keys |
 //! | `table` | the locks and timers around the shards, and finding a key |
 //! | `requests` | granting and queueing; the views and revocations by key |
@@ -13,10 +15,12 @@
 //! | `adoption` | the readers and writers of a keyed lock that began in the index |
 
 mod adoption;
+mod deferred;
 mod keeper;
 mod requests;
 mod semaphores;
 mod shard;
 mod table;
+mod waiters;
 
 pub(crate) use self::requests::source;

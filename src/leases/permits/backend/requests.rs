@@ -1,4 +1,21 @@
 //! Requests for permits and for shared and exclusive leases, and what an operator can do with them by key.
+//!
+//! A request is a [`Tenure`], which is `own` in this file. Its key and role give it an [`Address`]: a shard, and a
+//! [`Semaphore`](super::semaphores::Semaphore) in that. [`Acquire`](crate::Acquire) makes the calls, and is told in a
+//! [`Turn`] what to do next. A request that has to wait takes these steps, each under one hold of the shard's lock:
+//!
+//! 1. `first_try` finds no room. It needs no waker, so a request that finds room ends here without cloning one.
+//! 2. `ask` tries again, and then [queues](Shard::enqueue) the request with its waker. The request keeps a [`Place`]:
+//!    its key's hash, and its ticket among the shard's [waiters](super::waiters).
+//! 3. Another request's release or expiry [serves](Shard::serve) the queue, under that one's hold of the lock. It adds a
+//!    [`PermitEntry`] in the waiter's name, and wakes the task. The term runs from here, even if the task hangs.
+//! 4. `turn`, in the next poll, removes the waiter and [collects](PermitTable::collect) the grant. That draws its token,
+//!    and makes the holder's side of it: a [`PermitGrant`], in a [`Grant`] that is [`Apart`] from the lease table.
+//! 5. Dropping the lease calls `release` in [`keeper`](super::keeper). That removes the entry, and is step 3 for the
+//!    next waiters.
+//!
+//! A request that times out or is dropped calls `leave` instead of `turn`. If it was served meanwhile, it collects the
+//! grant there, and keeps or releases it.
 
 use core::any::Any;
 use core::mem::{self, MaybeUninit};
@@ -6,9 +23,11 @@ use core::task::Waker;
 use core::time::Duration;
 
 use super::semaphores::{Address, StoredKey};
-use super::shard::{Outcome, PermitEntry, PermitRequest, Shard};
+use super::shard::{PermitEntry, Shard};
 use super::table::{PermitTable, SHARDS};
+use super::waiters::{Outcome, PermitRequest, PermitWaiter};
 use crate::collections::sort::sort_by_rank;
+use crate::id::HolderId;
 use crate::key::Key;
 use crate::leases::api::revoked::{end_of, end_of_unheld};
 use crate::leases::common::error::{AcquireError, RevokeError, Unreachable};
@@ -159,6 +178,16 @@ fn request<K: Key>(own: &Tenure<K>) -> PermitRequest {
     }
 }
 
+/// Tells these holders that a request has queued behind them.
+#[cold]
+fn tell_of_waiter<K: Key>(leases: &LeasesState<K>, listeners: Vec<HolderId>) {
+    for holder in listeners.into_iter().filter_map(|id| leases.tenure(id)) {
+        holder.note_waiter();
+        // This may drop its key. After a panic, the request would lose its place.
+        panics::catch(|| drop(holder));
+    }
+}
+
 /// Returns the request or the lease that has a grant. Its id may have been reused since the grant was read.
 fn tenure_of<K: Key>(leases: &LeasesState<K>, key: &K, grant: &PermitEntry) -> Option<Tenure<K>> {
     leases.tenure(grant.id).filter(|it| {
@@ -170,16 +199,20 @@ fn tenure_of<K: Key>(leases: &LeasesState<K>, key: &K, grant: &PermitEntry) -> O
 impl<K: Key> Backend<K> for PermitTable<K> {
     fn first_try(&self, own: &Tenure<K>, cell: &mut MaybeUninit<Grant>) -> FirstTry {
         let (at, terms) = (self.address(own), &own.holder.terms);
-        if own.counted().is_some() {
-            self.adopt_conflicting(own, at);
+        if own.counted().is_some() && self.adopt_conflicting(own, at) {
+            // It has just found a conflicting holder.
+            return FirstTry::Skipped;
         }
         let (mut lookup, mut shard) = self.find(at, &own.key, true);
+        if lookup.semaphore.is_some_and(|found| shard.semaphores[found].has_waiters()) {
+            return FirstTry::Skipped;
+        }
         let now = self.time.now_if_granting(terms.granted_ticks);
         if now == NOT_GRANTING {
             return FirstTry::Skipped;
         }
         let semaphore = lookup.or_insert(&mut shard, at, &own.key);
-        let Some(index) = shard.try_grant(semaphore, request(own), now) else {
+        let Some(index) = shard.grant(semaphore, request(own), now) else {
             return FirstTry::Skipped;
         };
         self.arm(at.shard(), &mut shard);
@@ -198,11 +231,14 @@ impl<K: Key> Backend<K> for PermitTable<K> {
         let (at, terms) = (self.address(own), &own.holder.terms);
         let mut waker = options.queues.then(|| waker.clone());
         loop {
-            let may_have_expired = self.update(at.shard(), Shard::expire_some);
             let (mut lookup, mut shard) = self.find(at, &own.key, true);
             // Under the lock, so that closing the table either finds this request queued or is found here.
-            self.time.term_ticks(terms.granted)?;
-            let (semaphore, now) = (lookup.or_insert(&mut shard, at, &own.key), self.time.now());
+            let mut now = self.time.now_if_granting(terms.granted_ticks);
+            if now == NOT_GRANTING {
+                self.time.term_ticks(terms.granted)?;
+                now = self.time.now();
+            }
+            let semaphore = lookup.or_insert(&mut shard, at, &own.key);
             let request = request(own);
             if let Some(index) = shard.try_grant(semaphore, request, now) {
                 self.arm(at.shard(), &mut shard);
@@ -212,50 +248,70 @@ impl<K: Key> Backend<K> for PermitTable<K> {
                 return Ok(Turn::Granted(lease));
             }
             // An expired grant is no reason to reject or queue the request.
-            if may_have_expired {
+            if shard.first_check() < now {
+                self.update_locked(at.shard(), shard, Shard::expire_some);
                 continue;
             }
             shard.stats.refusals += 1;
             if !options.queues {
                 return Err(AcquireError::Held { by: None });
             }
-            if options.max_waiters.is_reached(|| shard.semaphores[semaphore].waiter_count()) {
+            if options.max_waiters.is_reached(|| shard.semaphores[semaphore].queue.len()) {
                 return Err(AcquireError::QueueFull);
             }
             self.time.may_wait()?;
             let ticket = shard.enqueue(semaphore, request, waker.take(), now);
-            let listeners = shard.take_listeners(semaphore);
-            drop(shard);
-            for holder in listeners.into_iter().filter_map(|id| own.holder.leases.tenure(id)) {
-                holder.note_waiter();
-                // This may drop its key. After a panic, the request would lose its place.
-                panics::catch(|| drop(holder));
+            if shard.semaphores[semaphore].listeners > 0 {
+                let listeners = shard.take_listeners(semaphore);
+                drop(shard);
+                tell_of_waiter(&own.holder.leases, listeners);
             }
             return Ok(Turn::Waits(Place { queue: at.hash.bits(), ticket }));
         }
     }
 
     fn turn(&self, own: &Tenure<K>, place: Place, waker: &Waker) -> Result<Turn, AcquireError> {
-        // If user code panics here, the caller leaves the queue. So the waiter is removed last.
-        let (at, mut waker) = (Address::of(place, own.role()), Some(waker.clone()));
+        let at = Address::of(place, own.role());
+        // Declared before the guard, so that a waker is dropped after it.
+        let mut spare = None;
         let mut shard = self.lock(at.shard());
-        let turn = match shard.waiters[place.ticket].outcome {
-            Outcome::Waiting => {
-                mem::swap(&mut shard.waiters[place.ticket].waker, &mut waker);
+
+        // 1. If it still waits, leave the task's waker. A clone runs the user's code, so it is made without the lock.
+        while let PermitWaiter { outcome: Outcome::Waiting, waker: stored, .. } =
+            &mut shard.waiters[place.ticket]
+        {
+            if spare.is_some() {
+                mem::swap(stored, &mut spare);
                 return Ok(Turn::Waits(place));
             }
-            Outcome::Closed => Err(AcquireError::Closed),
+            if stored.as_ref().is_some_and(|stored| stored.will_wake(waker)) {
+                return Ok(Turn::Waits(place));
+            }
+            drop(shard);
+            spare = Some(waker.clone());
+            shard = self.lock(at.shard());
+        }
+
+        // 2. Read its outcome, which no longer changes.
+        let turn = match shard.waiters[place.ticket].outcome {
             Outcome::Granted { index, serial } if shard.by_serial(index, serial).is_some() => {
                 Ok(Turn::Served(self.collect(own, &mut shard, at, index)))
             }
             // It expired before this poll.
             Outcome::Granted { .. } => Ok(Turn::Again),
+            Outcome::Waiting | Outcome::Closed => Err(AcquireError::Closed),
         };
-        drop((shard, waker));
-        if let Ok(Turn::Served(lease)) = &turn {
-            self.announce(own, at, lease);
+
+        // 3. Run the user's code, if any is left. If that panics, the caller leaves the queue, so it still needs its ticket.
+        if spare.is_some() || own.holder.leases.index.is_none() {
+            drop(shard);
+            drop(spare);
+            if let Ok(Turn::Served(lease)) = &turn {
+                self.announce(own, at, lease);
+            }
+            shard = self.lock(at.shard());
         }
-        self.lock(at.shard()).waiters.remove(place.ticket);
+        shard.waiters.remove(place.ticket);
         turn
     }
 
@@ -338,8 +394,43 @@ impl<K: Key> Backend<K> for PermitTable<K> {
 
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod tests {
+    use core::pin::Pin;
+    use core::task::Context;
+
     use super::*;
+    use crate::leases::permits::backend::table::LOCKS_TAKEN;
     use crate::leases::{Cause, Leases};
+    use crate::lock::KeyedRwLock;
+
+    /// Returns how often a request locks its shard, if it waits for a holder and is then released.
+    fn locks_of_a_wait(holder: impl Sized, mut request: impl Future + Unpin) -> u32 {
+        let mut poll = || Pin::new(&mut request).poll(&mut Context::from_waker(Waker::noop()));
+        LOCKS_TAKEN.set(0);
+        assert!(poll().is_pending());
+        let until_queued = LOCKS_TAKEN.get();
+        drop(holder);
+        LOCKS_TAKEN.set(until_queued);
+        assert!(poll().is_ready());
+        LOCKS_TAKEN.get()
+    }
+
+    #[test]
+    fn a_request_that_waits_locks_its_shard_four_times() {
+        let ann = Leases::<u64>::default().holder("ann", Duration::from_secs(3600));
+        assert_eq!(locks_of_a_wait(ann.permit(1, 1).wait(), ann.permit(1, 1)), 4);
+
+        // A release that serves a waiter locks once too.
+        let held = ann.permit(1, 1).wait();
+        let mut next = ann.permit(1, 1);
+        assert!(Pin::new(&mut next).poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        LOCKS_TAKEN.set(0);
+        drop(held);
+        assert_eq!(LOCKS_TAKEN.get(), 1);
+
+        let lock = KeyedRwLock::<u64>::new();
+        assert_eq!(locks_of_a_wait(lock.read(1).wait(), lock.write(1)), 4);
+        assert_eq!(locks_of_a_wait(lock.write(1).wait(), lock.read(1)), 4);
+    }
 
     #[test]
     fn a_revocation_that_has_missed_the_collection_distrusts_no_other_permit() {

@@ -1,9 +1,10 @@
 //! The keys that have permits, readers or a writer, and the rule for admitting one more.
 
 use core::ops::{Deref, Index, IndexMut};
-use std::collections::BTreeMap;
 
+use super::waiters::WaitList;
 use crate::collections::key_index::KeyIndex;
+use crate::key::is_standard_of_lock;
 use crate::leases::common::role::Role;
 use crate::leases::state::grant::Place;
 use crate::sync::std_arc::Arc;
@@ -69,17 +70,14 @@ pub(super) struct Semaphore<K> {
     pub(super) has_writer: bool,
     /// At most so many of its grants are to be told of the next request that queues. The maximum stands for any number.
     pub(super) listeners: u16,
-    crowd: Option<Box<Crowd>>,
+    pub(super) queue: WaitList,
+    /// Boxed, because only permits that are released out of order need it.
+    gaps: Option<Box<Gaps>>,
 }
 
-/// What a semaphore needs only if several requests meet.
+/// The free slots below [`Semaphore::unused`].
 #[derive(Default)]
-struct Crowd {
-    /// The free slots below `unused`.
-    free: Vec<u16>,
-    /// The shard's waiters for this semaphore, by arrival.
-    queue: BTreeMap<u64, usize>,
-}
+struct Gaps(Vec<u16>);
 
 impl<K> Semaphore<K> {
     /// Returns a slot for one more holder if there is room. Ignores the queue. The caller adds the grant.
@@ -98,10 +96,10 @@ impl<K> Semaphore<K> {
 
     #[cfg_attr(not(debug_assertions), inline(always))]
     fn take_slot(&mut self, last: u16) -> Option<u16> {
-        if let Some(crowd) = &mut self.crowd {
+        if let Some(Gaps(free)) = self.gaps.as_deref_mut() {
             // The first candidate fits, unless callers disagree on the limit.
-            if let Some(index) = crowd.free.iter().rposition(|slot| *slot <= last) {
-                return Some(crowd.free.swap_remove(index));
+            if let Some(index) = free.iter().rposition(|slot| *slot <= last) {
+                return Some(free.swap_remove(index));
             }
         }
         let slot = u16::try_from(self.unused).ok().filter(|slot| *slot <= last)?;
@@ -116,7 +114,7 @@ impl<K> Semaphore<K> {
         if self.unused == u32::from(slot) + 1 {
             self.unused -= 1;
         } else if self.unused > 0 {
-            self.crowd.get_or_insert_default().free.push(slot);
+            self.gaps.get_or_insert_default().0.push(slot);
         }
     }
 
@@ -126,19 +124,7 @@ impl<K> Semaphore<K> {
 
     #[inline(always)]
     pub(super) fn has_waiters(&self) -> bool {
-        self.crowd.as_ref().is_some_and(|crowd| !crowd.queue.is_empty())
-    }
-
-    pub(super) fn waiter_count(&self) -> usize {
-        self.crowd.as_ref().map_or(0, |crowd| crowd.queue.len())
-    }
-
-    pub(super) fn waiters(&self) -> impl Iterator<Item = usize> {
-        self.crowd.iter().flat_map(|crowd| crowd.queue.values().copied())
-    }
-
-    pub(super) fn queue(&mut self) -> &mut BTreeMap<u64, usize> {
-        &mut self.crowd.get_or_insert_default().queue
+        self.queue.len() > 0
     }
 }
 
@@ -196,7 +182,8 @@ impl<K> Semaphores<K> {
             unused: 0,
             has_writer: false,
             listeners: 0,
-            crowd: None,
+            queue: WaitList::default(),
+            gaps: None,
         };
         // A user's key may own resources, so it is neither kept while idle nor dropped here.
         if matches!(semaphore.key, StoredKey::Custom(_))
@@ -211,9 +198,12 @@ impl<K> Semaphores<K> {
     /// Removes a semaphore that has lost its last holder, and returns its key. The inline semaphore stays until it is replaced, so
     /// that a recurring key is not cloned again.
     #[inline(always)]
-    pub(super) fn retire(&mut self, index: usize) -> Option<StoredKey<K>> {
-        // A crowd would hand out its slots in another order than a new semaphore.
-        let stays = index == INLINE && self[index].crowd.is_none();
+    pub(super) fn retire(&mut self, index: usize) -> Option<StoredKey<K>>
+    where
+        K: 'static,
+    {
+        // With gaps, it would hand out its slots in another order than a new one. A lock has no sweeps, which would drop it.
+        let stays = index == INLINE && self[index].gaps.is_none() && !is_standard_of_lock::<K>();
         if stays { None } else { self.remove_unless_pinned(index) }
     }
 

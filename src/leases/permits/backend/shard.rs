@@ -5,7 +5,9 @@ use core::task::Waker;
 use core::{iter, mem};
 use std::collections::BinaryHeap;
 
+use super::deferred::Deferred;
 use super::semaphores::{NONE, Semaphore, Semaphores, StoredKey};
+use super::waiters::{Outcome, PermitRequest, PermitWaiter, WaitList};
 use crate::clock::TickRate;
 use crate::collections::key_index::{Indexed, KeyIndex};
 use crate::collections::shrink::Shrink;
@@ -15,7 +17,6 @@ use crate::leases::common::role::{Mode, Role};
 use crate::leases::state::grant::PermitGrant;
 use crate::leases::state::seam::Queue;
 use crate::monitor::stats::Stats;
-use crate::sync::wake::WakeOnDrop;
 use crate::timers::Timer;
 
 pub(super) const NEVER: u64 = u64::MAX;
@@ -89,49 +90,6 @@ impl PermitEntry {
     }
 }
 
-/// What a request asks for. Times are in ticks.
-#[derive(Clone, Copy)]
-pub(super) struct PermitRequest {
-    pub(super) id: HolderId,
-    pub(super) role: Role,
-    pub(super) term: u64,
-    pub(super) margin: u64,
-}
-
-#[derive(Clone, Copy)]
-pub(super) enum Outcome {
-    Waiting,
-    /// The grant may expire before the waiter runs.
-    Granted {
-        index: usize,
-        serial: u64,
-    },
-    Closed,
-}
-
-pub(super) struct PermitWaiter {
-    pub(super) waker: Option<Waker>,
-    pub(super) outcome: Outcome,
-    request: PermitRequest,
-    semaphore: usize,
-    arrival: u64,
-    since: u64,
-}
-
-/// The user's code that must run after the lock is released: tasks to wake, and keys to drop.
-pub(super) struct Deferred<K> {
-    pub(super) wakers: Vec<Waker>,
-    pub(super) keys: Vec<StoredKey<K>>,
-    /// The latest deadline that was cut short without its holder. It is published before the lock is released.
-    pub(super) distrusted_until: u64,
-}
-
-impl<K> Drop for Deferred<K> {
-    fn drop(&mut self) {
-        self.wakers.drain(..).map(WakeOnDrop::new).for_each(drop);
-    }
-}
-
 /// What every grant and release writes comes first, so that it shares a cache line with the lock.
 #[repr(C)]
 pub(super) struct Shard<K> {
@@ -148,7 +106,6 @@ pub(super) struct Shard<K> {
     checks: BinaryHeap<Reverse<(u64, usize)>>,
     /// Fires one tick after the first check.
     pub(super) timer: Timer,
-    /// `waits` also numbers the arrivals.
     pub(super) stats: Stats,
     rate: TickRate,
 }
@@ -166,7 +123,7 @@ impl<K: Clone> Indexed for Shard<K> {
     }
 }
 
-impl<K: Clone> Shard<K> {
+impl<K: Clone + 'static> Shard<K> {
     pub(super) fn new(rate: TickRate) -> Self {
         Self {
             semaphores: Semaphores::new(),
@@ -357,7 +314,7 @@ impl<K: Clone> Shard<K> {
         ids
     }
 
-    /// Queues a request, and returns its index in `waiters`.
+    /// Queues a request, and returns its ticket.
     pub(super) fn enqueue(
         &mut self,
         semaphore: usize,
@@ -367,50 +324,41 @@ impl<K: Clone> Shard<K> {
     ) -> usize {
         self.stats.waits += 1;
         self.stats.waiting += 1;
-        let (arrival, outcome) = (self.stats.waits, Outcome::Waiting);
-        let index = self.waiters.insert(PermitWaiter {
-            waker,
-            outcome,
-            request,
-            semaphore,
-            arrival,
-            since,
-        });
-        self.semaphores[semaphore].queue().insert(arrival, index);
-        index
+        let waiter = PermitWaiter::new(request, semaphore, waker, since);
+        self.semaphores[semaphore].queue.push(&mut self.waiters, waiter)
     }
 
     /// Removes a waiter, and serves those that it held back. Returns the index of its grant, and its waker.
     pub(super) fn dequeue(
         &mut self,
-        index: usize,
+        ticket: usize,
         now: u64,
         deferred: &mut Deferred<K>,
     ) -> (Option<usize>, Option<Waker>) {
-        let PermitWaiter { waker, outcome, semaphore, arrival, .. } = self.waiters.remove(index);
-        match outcome {
+        let PermitWaiter { outcome, semaphore, .. } = self.waiters[ticket];
+        let granted = match outcome {
             Outcome::Waiting => {
                 self.stats.waiting -= 1;
-                self.semaphores[semaphore].queue().remove(&arrival);
+                self.semaphores[semaphore].queue.unlink(&mut self.waiters, ticket);
                 self.serve(semaphore, now, deferred);
-                (None, waker)
+                None
             }
-            Outcome::Granted { index, serial } => {
-                (self.by_serial(index, serial).map(|_| index), waker)
-            }
-            Outcome::Closed => (None, waker),
-        }
+            Outcome::Granted { index, serial } => self.by_serial(index, serial).map(|_| index),
+            Outcome::Closed => None,
+        };
+        (granted, self.waiters.remove(ticket).waker)
     }
 
     /// Grants the waiters at the front of a queue while there is room. Removes the semaphore if it is left empty.
     pub(super) fn serve(&mut self, semaphore: usize, now: u64, deferred: &mut Deferred<K>) {
-        loop {
-            let Some(first) = self.semaphores[semaphore].waiters().next() else { break };
-            let PermitWaiter { request, since, .. } = self.waiters[first];
-            let Some(index) = self.grant(semaphore, request, now) else { break };
-            self.semaphores[semaphore].queue().pop_first();
-            self.waiters[first].outcome = Outcome::Granted { index, serial: self.granted };
-            deferred.wakers.extend(self.waiters[first].waker.take());
+        while let Some(ticket) = self.semaphores[semaphore].queue.first() {
+            let PermitWaiter { request, since, .. } = self.waiters[ticket];
+            // Without room, the semaphore has a holder.
+            let Some(index) = self.grant(semaphore, request, now) else { return };
+            self.semaphores[semaphore].queue.unlink(&mut self.waiters, ticket);
+            let waiter = &mut self.waiters[ticket];
+            waiter.outcome = Outcome::Granted { index, serial: self.granted };
+            deferred.wakers.add(waiter.waker.take());
             self.stats.waiting -= 1;
             self.stats.hand_overs += 1;
             self.stats.wait_duration.record(self.rate.duration_floor(now.saturating_sub(since)));
@@ -425,8 +373,8 @@ impl<K: Clone> Shard<K> {
         for waiter in self.waiters.values_mut() {
             if let Outcome::Waiting = waiter.outcome {
                 waiter.outcome = Outcome::Closed;
-                deferred.wakers.extend(waiter.waker.take());
-                self.semaphores[waiter.semaphore].queue().remove(&waiter.arrival);
+                deferred.wakers.add(waiter.waker.take());
+                self.semaphores[waiter.semaphore].queue = WaitList::default();
             }
         }
         self.stats.waiting = 0;
@@ -517,7 +465,7 @@ impl<K: Clone> Shard<K> {
             key: semaphore.key.clone(),
             needs_one: semaphore.is_permit,
             holders: self.grants_of(index).map(|(_, grant)| (grant.id, grant.serial)).collect(),
-            waiters: semaphore.waiters().map(|index| self.waiters[index].request.id).collect(),
+            waiters: semaphore.queue.iter(&self.waiters).map(|waiter| waiter.request.id).collect(),
         };
         semaphores.filter(|(_, semaphore)| semaphore.has_waiters()).map(queue).collect()
     }

@@ -5,8 +5,9 @@ use core::{array, mem};
 
 use crossbeam_utils::CachePadded;
 
+use super::deferred::Deferred;
 use super::semaphores::{Address, StoredKey};
-use super::shard::{Deferred, Shard};
+use super::shard::Shard;
 use crate::collections::key_index::Search;
 use crate::key::{Key, is_standard};
 use crate::sync::atomic::{AtomicU64, Ordering};
@@ -23,6 +24,12 @@ pub(super) const SHARDS: u16 = if cfg!(any(leasehold_loom, leasehold_shuttle)) {
 } else {
     64
 };
+
+#[cfg(test)]
+std::thread_local! {
+    /// How often this thread has locked a shard.
+    pub(super) static LOCKS_TAKEN: core::cell::Cell<u32> = const { core::cell::Cell::new(0) };
+}
 
 /// Every request reads this, so the alignment keeps other allocations off its cache lines.
 #[repr(align(64))]
@@ -85,6 +92,8 @@ impl<K: Key> PermitTable<K> {
 
     #[inline(always)]
     pub(super) fn lock(&self, number: u16) -> impl DerefMut<Target = Shard<K>> {
+        #[cfg(test)]
+        LOCKS_TAKEN.set(LOCKS_TAKEN.get() + 1);
         self.shards[usize::from(number) % self.shards.len()].lock()
     }
 
@@ -129,9 +138,20 @@ impl<K: Key> PermitTable<K> {
         number: u16,
         change: impl FnOnce(&mut Shard<K>, u64, &mut Deferred<K>) -> R,
     ) -> R {
-        // Declared before the guard, so that it is dropped after it.
-        let mut deferred = Deferred { wakers: Vec::new(), keys: Vec::new(), distrusted_until: 0 };
-        let mut shard = self.lock(number);
+        self.update_locked(number, self.lock(number), change)
+    }
+
+    /// Like [`update`](Self::update), for a caller that has locked the shard.
+    #[inline]
+    pub(super) fn update_locked<R>(
+        &self,
+        number: u16,
+        locked: impl DerefMut<Target = Shard<K>>,
+        change: impl FnOnce(&mut Shard<K>, u64, &mut Deferred<K>) -> R,
+    ) -> R {
+        let mut deferred = Deferred::new();
+        // The guard moves behind `deferred`, so that it is dropped first, also in a panic.
+        let mut shard = locked;
         let result = change(&mut shard, self.time.now(), &mut deferred);
         if deferred.distrusted_until > 0 {
             // Relaxed: the lock orders it before a successor collects its grant, and before a revocation returns.

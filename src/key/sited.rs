@@ -1,22 +1,22 @@
-//! The key of a lock's leases.
+//! The key of a keyed lock's leases.
 
 use core::hash::{Hash, Hasher};
 use core::panic::Location;
 
-pub(super) type Site = &'static Location<'static>;
+pub(crate) type Site = &'static Location<'static>;
 
 /// The user's key, and where it was locked. `Hash` and `Eq` ignore the site. Each request stores its own key anyway, so
 /// a report finds the site at no further cost.
 #[derive(Clone, Debug)]
 pub struct Sited<K> {
-    pub(super) key: K,
-    pub(super) site: Site,
+    pub(crate) key: K,
+    pub(crate) site: Site,
 }
 
 impl<K> Sited<K> {
     #[inline(always)]
     #[track_caller]
-    pub(super) fn here(key: K) -> Self {
+    pub(crate) fn here(key: K) -> Self {
         Self { key, site: Location::caller() }
     }
 }
