@@ -22,17 +22,18 @@ use crate::sync::{IS_MODEL, Lock, thread_number};
 
 const STRIPES: usize = if IS_MODEL { 2 } else { 16 };
 
-/// The stripes of one clock. Each is created with its first timeout.
-pub(super) struct Stripes(ManuallyDrop<[OnceBox<Arc<Stripe>>; STRIPES]>);
+/// The stripes of one clock. Each is created with its first timeout, and so is their array, as most tables have none.
+#[derive(Default)]
+pub(super) struct Stripes(ManuallyDrop<OnceBox<Array>>);
 
-impl Default for Stripes {
-    fn default() -> Self {
-        // The default of an array compiles to much more code, but a model's atomics have no constants.
-        #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
-        return Self(ManuallyDrop::new([const { OnceBox::new() }; STRIPES]));
-        #[cfg(any(leasehold_loom, leasehold_shuttle))]
-        Self(ManuallyDrop::default())
-    }
+type Array = [OnceBox<Arc<Stripe>>; STRIPES];
+
+fn new_array() -> Array {
+    // The default of an array compiles to much more code, but a model's atomics have no constants.
+    #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
+    return [const { OnceBox::new() }; STRIPES];
+    #[cfg(any(leasehold_loom, leasehold_shuttle))]
+    Array::default()
 }
 
 impl Stripes {
@@ -44,15 +45,16 @@ impl Stripes {
             // A thread that is ending gets no number, and any stripe will do.
             number = thread_number::get_or_assign();
         }
-        &self.0[number % STRIPES]
+        &self.0.get_or_init(new_array)[number % STRIPES]
     }
 
     /// Visits the stripes, after one of the `timers` has fired. Returns the wakers of the timeouts that are due, each
     /// stripe's earliest first. Beyond `at_most`, a timer stays due for them.
     pub(super) fn take_due(&self, timers: &Timers, now: u64, mut at_most: usize) -> Vec<Waker> {
         let mut due = Vec::new();
-        for number in 0..STRIPES {
-            if let Some(stripe) = self.0[number].get() {
+        let Some(stripes) = self.0.get() else { return due };
+        for stripe in stripes {
+            if let Some(stripe) = stripe.get() {
                 at_most -= stripe.state.lock().visit(timers, now, at_most, &mut due);
             }
         }
@@ -64,9 +66,7 @@ impl Drop for Stripes {
     /// Drops the stripes here, so that programs do not compile their destructors again.
     #[inline(never)]
     fn drop(&mut self) {
-        for number in 0..STRIPES {
-            drop(mem::take(&mut self.0[number]));
-        }
+        drop(mem::take(&mut *self.0));
     }
 }
 
@@ -203,8 +203,9 @@ mod tests {
     /// The stripes of a real clock, whose timers outlast their timeouts.
     fn stripes() -> (Timers, Stripes, [Arc<Stripe>; 2]) {
         let stripes = Stripes::default();
+        let array = stripes.0.get_or_init(new_array);
         let create =
-            |number: usize| stripes.0[number].get_or_init(|| Arc::new(Stripe::new(None))).clone();
+            |number: usize| array[number].get_or_init(|| Arc::new(Stripe::new(None))).clone();
         let created = [0, STRIPES - 1].map(create);
         (Timers::new(Arc::new(Alarm::new(0))), stripes, created)
     }
