@@ -61,7 +61,7 @@ fn a_timeout_against_its_cancellation_and_its_sweep() {
         assert!(!late.is_woken());
 
         world.clock.advance(TIMEOUT);
-        world.table.sweep(1).unwrap();
+        _ = world.table.sweep(1).unwrap();
         assert!(late.is_woken() && late.poll());
         outcomes.reach(if flag.0.load(Relaxed) { "fired" } else { "cancelled" });
     });
@@ -82,7 +82,7 @@ fn a_new_entry_against_a_cancellation_and_a_sweep() {
         let sweeper = loom::thread::spawn(move || {
             drop(other);
             clock.advance(2 * TIMEOUT);
-            table.sweep(1).unwrap();
+            _ = table.sweep(1).unwrap();
         });
         let has_timed_out = waiter.poll();
         sweeper.join().unwrap();
@@ -103,7 +103,7 @@ fn the_first_timeout_against_the_cancellation_of_the_last() {
         assert!(!first.poll());
         canceller.join().unwrap();
         world.clock.advance(2 * TIMEOUT);
-        world.table.sweep(1).unwrap();
+        _ = world.table.sweep(1).unwrap();
         assert!(first.is_woken());
         outcomes.reach("woken");
     });
