@@ -73,6 +73,9 @@ const OPERATIONS: &[(&str, Run)] = &[
     ("meet", meet),
     ("queue", |times| queue(times, |request| request)),
     ("queue_timeout", |times| queue(times, |request| request.timeout(TERM / 60))),
+    ("queue_permit", queue_permit),
+    ("queue_write", queue_write),
+    ("queue_lock_timeout", queue_lock_timeout),
     ("free_async", free_async),
     ("free_run", free_run),
     ("free_renew_for", free_renew_for),
@@ -556,6 +559,44 @@ fn queue(times: u64, configure: impl Fn(Acquire<u64>) -> Acquire<u64>) {
         join(place);
         front += 1;
     });
+}
+
+/// Counts one step of a standing queue of four tasks behind one holder, as [`queue`] does.
+fn standing_queue<F: Future + Unpin>(times: u64, request: impl Fn() -> F) {
+    let grant = |place: &mut F| match poll(Pin::new(place)) {
+        Poll::Ready(granted) => granted,
+        Poll::Pending => panic!("not granted"),
+    };
+    let join = |place: &mut F| assert!(poll(Pin::new(place)).is_pending());
+    let mut held = Some(grant(&mut request()));
+    let mut waiters = [(); 4].map(|()| request());
+    waiters.iter_mut().for_each(join);
+    let mut front = 0;
+    let mut step = || {
+        held = None;
+        let place = &mut waiters[front % 4];
+        held = Some(grant(place));
+        *place = request();
+        join(place);
+        front += 1;
+    };
+    (0..times).for_each(|_| step());
+    counted(times, step);
+}
+
+fn queue_permit(times: u64) {
+    let ann = Leases::<u64>::default().holder("ann", TERM);
+    standing_queue(times, || ann.permit(0, 1));
+}
+
+fn queue_write(times: u64) {
+    let lock = KeyedRwLock::<u64>::new();
+    standing_queue(times, || lock.write(0));
+}
+
+fn queue_lock_timeout(times: u64) {
+    let lock = KeyedLock::<u64>::new();
+    standing_queue(times, || lock.lock(0).timeout(TERM));
 }
 
 fn free_async(times: u64) {

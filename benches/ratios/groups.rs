@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use std::{env, process, thread};
 
 use crate::keyed::replay::{self, Trace};
-use crate::keyed::{cold, contended, footprint, guarded, inflight};
+use crate::keyed::{cold, contended, footprint, guarded, inflight, queued};
 use crate::large::{busy, pairs};
 use crate::measure::Pace;
 use crate::report::Report;
@@ -44,6 +44,7 @@ pub(crate) const GROUPS: &[Group] = &[
     Group::on_traces("keyed/contended.rs", |report, pace, traces| {
         contended::contended(report, pace, traces);
     }),
+    Group::plain("keyed/queued.rs", queued::queued),
     Group::plain("cells.rs", cells::sizes),
     Group::plain("one_off.rs", one_off::one_off_keys),
     Group::plain("values.rs", values::values),

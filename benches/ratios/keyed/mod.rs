@@ -6,6 +6,7 @@ pub(crate) mod contended;
 pub(crate) mod footprint;
 pub(crate) mod guarded;
 pub(crate) mod inflight;
+pub(crate) mod queued;
 pub(crate) mod replay;
 mod tasks;
 mod waits;

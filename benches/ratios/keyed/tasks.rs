@@ -35,7 +35,7 @@ pub(super) enum Work {
 }
 
 impl Work {
-    async fn run(self) {
+    pub(super) async fn run(self) {
         match self {
             Self::Yield => yield_now().await,
             Self::Spin(nanos) => spin(nanos),
@@ -94,7 +94,7 @@ impl AsyncLock for KeyedLock<u64> {
 }
 
 /// Does for a peer what a lease does by itself, except that a timeout cannot stop work that blocks its thread.
-async fn with_timeouts(lock: impl Future, guard: Guard, work: Work) -> u64 {
+pub(super) async fn with_timeouts(lock: impl Future, guard: Guard, work: Work) -> u64 {
     let _held = match guard {
         Guard::None => lock.await,
         _ => timeout(TERM, lock).await.expect("no request waits that long"),

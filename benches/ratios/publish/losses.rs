@@ -10,6 +10,9 @@ const NAMED: usize = 4;
 const SUBJECTS: &[(&str, &str)] = &[
     ("beats_", "a heartbeat"),
     ("busy_", "a message to an actor"),
+    ("contended_locked_map", "a `LockedMap` update"),
+    ("contended_permits", "a permit"),
+    ("contended_rw_lock", "a `KeyedRwLock`"),
     ("expiry_", "a grant and its expiry"),
     ("grant_release_", "a recurring key in a `LeaseTable`"),
     ("grow_", "the slowest grant in a growing `LeaseTable`"),
@@ -38,6 +41,7 @@ fn peer(cell: &str) -> Option<&'static str> {
         "rayon" => "rayon",
         "semaphore" => "tokio's semaphores",
         "spawn_blocking" => "`spawn_blocking`",
+        "tokio" => "a map of tokio's primitives",
         // A channel neither leases nor retries a job, and the other two are our own types.
         "channel" | "fresh" | "lock" => return None,
         _ => panic!("say whether the baseline of `{cell}` is a peer"),
@@ -49,7 +53,8 @@ fn subject(cell: &str) -> &'static str {
     found.unwrap_or_else(|| panic!("name the subject of `{cell}`")).1
 }
 
-/// Returns the cells to pick from. Those of contended keys are left out, as the README always names their worst.
+/// Returns the cells to pick from. The contended ones of `Leases` and `KeyedLock` are left out, as the README always names
+/// their worst.
 pub(super) fn candidates() -> Vec<String> {
     let mut cells = Vec::new();
     for table in PERFORMANCE {
@@ -57,7 +62,8 @@ pub(super) fn candidates() -> Vec<String> {
             cells.extend(table.rows.iter().filter_map(|(_, pattern)| table.cell(pattern, column)));
         }
     }
-    cells.retain(|cell| !cell.starts_with("contended_") && peer(cell).is_some());
+    let is_named = |cell: &str| cell.starts_with("contended_") && cell.ends_with("/best");
+    cells.retain(|cell| !is_named(cell) && peer(cell).is_some());
     cells
 }
 

@@ -13,6 +13,7 @@ pub(super) const PERFORMANCE: &[Table] = &[
     FREE,
     GUARDED,
     CONTENDED,
+    QUEUED,
     REQUESTS,
     SESSIONS,
     TABLE,
@@ -175,6 +176,21 @@ const CONTENDED: Table = Table {
         ("Tasks, the worst", "contended_tasks_worst*/best"),
         ("Threads, geometric mean", "contended_threads_mean*/best"),
         ("Threads, the worst", "contended_threads_worst*/best"),
+    ],
+    saved_only: &[],
+};
+
+const QUEUED: Table = Table {
+    name: "queued",
+    heading: "Tasks that queue | tokio's",
+    columns: &[
+        column("No timeout", &[""], Field::Ratio),
+        column("Both with a timeout", &["_timeout"], Field::Ratio),
+    ],
+    rows: &[
+        ("One of four permits | `Semaphore`", "contended_permits*/tokio"),
+        ("`KeyedRwLock`, one writer in five | `RwLock`", "contended_rw_lock*/tokio"),
+        ("`LockedMap` | `Mutex`", "contended_locked_map*/tokio"),
     ],
     saved_only: &[],
 };
