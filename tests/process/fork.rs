@@ -170,7 +170,9 @@ impl Wake for Blocking {
 fn a_child_that_was_forked_in_a_sweep_fires_the_timeouts_of_that_sweep() {
     own_process!();
     let clock = ManualClock::new();
-    let leases = Leases::<u64>::builder().clock(clock.clone()).build();
+    // Leases that share their table have no index, whose timer a child would fire anyway.
+    let table = on_clock(clock.clone()).build().unwrap();
+    let leases = Leases::from(table.clone());
     let hung = leases.holder("hung", SHORT);
     let healthy = leases.holder("healthy", LONG);
     let _held = (hung.permit(1, 1).wait().unwrap(), healthy.permit(2, 1).wait().unwrap());
