@@ -171,7 +171,8 @@ impl Entry {
         Self { stripe: stripe.clone(), position }
     }
 
-    #[inline(never)]
+    /// Returns the tick. Few tasks are polled again while they wait, and so need it.
+    #[cold]
     pub(super) fn tick(&self) -> u64 {
         self.stripe.state.lock().pending.tick(self.position)
     }
