@@ -7,6 +7,8 @@ use std::path::PathBuf;
 use crate::sync::std_arc::Arc;
 
 /// Returns a key as text, if its type is one that many programs use. Others need not have a text.
+// Inline, so that only programs that log keys compile it.
+#[inline]
 pub(crate) fn text_of(key: &dyn Any) -> Option<String> {
     fn shown<T: Display + 'static>(key: &dyn Any) -> Option<&dyn Display> {
         Some(key.downcast_ref::<T>()?)
