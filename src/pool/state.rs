@@ -61,8 +61,6 @@ pub(super) struct State {
     pub(super) scan_interval: u64,
     /// The shortest validity of the leases that have begun since the last scan.
     pub(super) shortest_validity: u64,
-    /// The tick until which the supervisor sleeps.
-    pub(super) next_scan: u64,
     pub(super) phase: Phase,
     supervisor: Arc<ThreadSupervisor>,
 }
@@ -118,7 +116,6 @@ impl State {
             last_token: 0,
             scan_interval: u64::MAX,
             shortest_validity: u64::MAX,
-            next_scan: u64::MAX,
             phase: Phase::Open,
             supervisor,
         }

@@ -57,12 +57,11 @@ impl Supervision {
         next = next.min(self.retire(&mut state, now));
         // Wake the tasks whose timeouts have passed. Each cancels its own closure.
         pool.wake_later(pool.timeouts.take_due(now));
-        next = next.min(pool.timeouts.next_tick());
         // Keep the deadline of a shutdown, and stop the pool if it has come or no work is left.
         if let Phase::ShuttingDown(deadline) = state.phase {
             next = next.min(deadline);
         }
-        state.next_scan = next;
+        next = pool.timeouts.plan(next);
         let (are_others_done, is_done) = self.wind_down(&mut state, now);
         let needs_thread = state.needs_thread();
         drop(state);
