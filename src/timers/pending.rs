@@ -8,9 +8,9 @@
 //!
 //! | call | does to the bounds | takes |
 //! |---|---|---|
-//! | [`insert`](Pending::insert) | lowers them, which a timeout that is later than others never does | constant time, usually |
+//! | [`insert`](Pending::insert) | lowers them, which a timeout that is later than others never does | a scan of one word per 2,048 timeouts |
 //! | [`remove`](Pending::remove) | nothing, so they may become stale | constant time |
-//! | [`advance`](Pending::advance) | follows the lowest one to its page, and makes it exact | a scan of one page and one path |
+//! | [`advance`](Pending::advance), [`correct`](Pending::correct) | follows the lowest one to its page, and makes it exact | a scan of one page and one path |
 
 use core::task::Waker;
 
@@ -18,7 +18,7 @@ use crate::collections::shrink::Shrink;
 
 /// The number of slots in a page.
 const PAGE: usize = u32::BITS as usize;
-/// The first pages are never freed, so that ordinary batches allocate nothing.
+/// A removal does not free the first pages, so that ordinary batches allocate nothing.
 const KEPT_PAGES: usize = 32;
 /// The number of pages that one word of [`Pending::full`] covers.
 const WORD: usize = u64::BITS as usize;
@@ -79,6 +79,11 @@ pub(super) struct Pending {
 }
 
 impl Pending {
+    #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+    pub(super) fn page_count(&self) -> usize {
+        self.pages.len()
+    }
+
     /// Returns whether no timeout is left to fire.
     pub(super) fn is_empty(&self) -> bool {
         self.len == 0
@@ -184,8 +189,42 @@ impl Pending {
     /// if the bound was stale. The timeout keeps its position.
     pub(super) fn advance(&mut self) -> Option<Waker> {
         let lowest = self.tree_bound(0);
+        let number = self.page_of(lowest);
+        let waker = self.pages[number].take(lowest);
+        self.len -= usize::from(waker.is_some());
+        self.update_path(number);
+        waker
+    }
+
+    /// Raises the lowest bound if it is stale, and returns whether it was. Otherwise `next_tick` is exact.
+    pub(super) fn correct(&mut self) -> bool {
+        if self.is_empty() {
+            return false;
+        }
+        let lowest = self.tree_bound(0);
+        let number = self.page_of(lowest);
+        // No timeout has this rank, so it takes no waker.
+        self.pages[number].take(NEVER);
+        self.update_path(number);
+        self.tree_bound(0) != lowest
+    }
+
+    /// Frees the kept pages, unless a timeout has a slot, or there is only one.
+    pub(super) fn shrink_if_unused(&mut self) {
+        // From the end, as a page beyond the kept ones is freed when it is empty.
+        for page in self.pages.iter().rev() {
+            if page.occupied != 0 {
+                return;
+            }
+        }
+        if self.pages.len() > 1 {
+            *self = Self::default();
+        }
+    }
+
+    /// Returns the page that has the lowest bound, or an ancestor if that page has left the tree.
+    fn page_of(&self, lowest: Rank) -> usize {
         let mut number = 0;
-        // This ends at the page of the bound, or at an ancestor if that page has left the tree.
         loop {
             let left = 2 * number + 1;
             if self.tree_bound(left) == lowest {
@@ -193,13 +232,9 @@ impl Pending {
             } else if self.tree_bound(left + 1) == lowest {
                 number = left + 1;
             } else {
-                break;
+                return number;
             }
         }
-        let waker = self.pages[number].take(lowest);
-        self.len -= usize::from(waker.is_some());
-        self.update_path(number);
-        waker
     }
 
     /// Recomputes the `tree_bound` of a page and of its ancestors.
@@ -273,6 +308,11 @@ mod tests {
                     let later = model.split_off(&(now + 1, 0));
                     assert!(woken.try_iter().eq(model.into_keys()), "seed {seed}, step {step}");
                     model = later;
+                }
+                if random.u32(..100) == 0 {
+                    while pending.correct() {}
+                    assert_eq!(pending.next_tick(), model.keys().next().map(|key| key.0));
+                    pending.shrink_if_unused();
                 }
                 assert_eq!(pending.is_empty(), model.is_empty());
                 assert!(pending.next_tick() <= model.keys().next().map(|key| key.0));

@@ -53,9 +53,23 @@ impl Stripes {
     pub(super) fn take_due(&self, timers: &Timers, now: u64, mut at_most: usize) -> Vec<Waker> {
         let mut due = Vec::new();
         let Some(stripes) = self.0.get() else { return due };
+        // 1. Find the stripes whose timers have fired, or are due.
+        let mut selected = [None; STRIPES];
+        let mut count = 0;
         for stripe in stripes {
             if let Some(stripe) = stripe.get() {
-                at_most -= stripe.state.lock().visit(timers, now, at_most, &mut due);
+                if stripe.state.lock().fires_by(now) {
+                    selected[count] = Some(stripe);
+                    count += 1;
+                }
+            }
+        }
+        // 2. Share the steps among them, so that the backlog of one starves no other.
+        while count > 0 {
+            let share = at_most.div_ceil(count);
+            count -= 1;
+            if let Some(stripe) = selected[count] {
+                at_most -= stripe.state.lock().visit(timers, now, share, &mut due);
             }
         }
         due
@@ -70,14 +84,14 @@ impl Drop for Stripes {
     }
 }
 
-/// Is called without the lock, after the last timeout of a stripe was cancelled.
-pub(super) type OnEmpty = Box<dyn Fn(&Stripe) + Send + Sync>;
+/// Is called without the lock, after a timeout of a stripe was cancelled.
+pub(super) type OnCancel = Box<dyn Fn(&Stripe) + Send + Sync>;
 
 /// Its thread writes it for each timeout, so it shares no cache line with another.
 #[repr(align(64))]
 pub(super) struct Stripe {
     state: Lock<State>,
-    on_empty: Option<OnEmpty>,
+    on_cancel: Option<OnCancel>,
 }
 
 #[derive(Default)]
@@ -90,9 +104,6 @@ struct State {
 impl State {
     /// Adds the wakers of due timeouts to `due`. Returns how many steps it has taken, each of which adds at most one.
     fn visit(&mut self, timers: &Timers, now: u64, at_most: usize, due: &mut Vec<Waker>) -> usize {
-        if !self.fires_by(now) {
-            return 0;
-        }
         let mut steps = 0;
         while steps < at_most && matches!(self.pending.next_tick(), Some(tick) if tick <= now) {
             steps += 1;
@@ -100,6 +111,12 @@ impl State {
                 due.push(waker);
             }
         }
+        // Otherwise each stale bound would cause a sweep of its own.
+        while steps < at_most && self.pending.correct() {
+            steps += 1;
+        }
+        // If all timeouts were cancelled, their burst has ended.
+        self.pending.shrink_if_unused();
         // If timeouts are left over, the new timer is due at once.
         self.set_timer(timers, self.pending.next_tick());
         steps
@@ -131,15 +148,17 @@ impl Drop for State {
 }
 
 impl Stripe {
-    pub(super) fn new(on_empty: Option<OnEmpty>) -> Self {
-        Self { state: Lock::new(State::default()), on_empty }
+    pub(super) fn new(on_cancel: Option<OnCancel>) -> Self {
+        Self { state: Lock::new(State::default()), on_cancel }
     }
 
-    /// Clears the timer, unless a timeout is pending.
-    pub(super) fn clear_idle_timer(&self, timers: &Timers) {
+    /// Moves the timer to the earliest timeout, or clears it if there is none.
+    pub(super) fn make_timer_exact(&self, timers: &Timers) {
         let mut state = self.state.lock();
-        if state.pending.is_empty() {
-            state.set_timer(timers, None);
+        while state.pending.correct() {}
+        let tick = state.pending.next_tick();
+        if state.timer.map(|timer| timer.at) != tick {
+            state.set_timer(timers, tick);
         }
     }
 }
@@ -183,10 +202,13 @@ impl Drop for Entry {
     fn drop(&mut self) {
         let mut state = self.stripe.state.lock();
         let waker = state.pending.remove(self.position);
-        let is_empty = state.pending.is_empty();
+        if state.timer.is_none() {
+            // It has fired, and no visit follows that could free the pages of its burst.
+            state.pending.shrink_if_unused();
+        }
         drop(state);
-        if let (Some(on_empty), true) = (&self.stripe.on_empty, is_empty) {
-            on_empty(&self.stripe);
+        if let (Some(on_cancel), Some(_)) = (&self.stripe.on_cancel, &waker) {
+            on_cancel(&self.stripe);
         }
         // Last, as it runs the user's code.
         drop(waker);
@@ -220,6 +242,44 @@ mod tests {
         let timer = stripe.state.lock().timer;
         (10..10_000).for_each(set_and_cancel);
         assert!(timer.is_some() && stripe.state.lock().timer == timer);
+    }
+
+    #[test]
+    fn the_backlog_of_one_stripe_delays_no_other() {
+        for busy in 0..2 {
+            let (timers, stripes, created) = stripes();
+            let add =
+                |stripe: usize, waker| Entry::new(&created[stripe], &timers, 10, waker, &|| ());
+            let _backlog = Vec::from_iter((0..1_000).map(|_| add(busy, Waker::noop().clone())));
+            let (wake, woken) = mpsc::channel();
+            let _single = add(1 - busy, waker_fn(move || wake.send(()).unwrap()));
+            stripes.take_due(&timers, 10, 100).into_iter().for_each(Waker::wake);
+            assert!(woken.try_recv().is_ok());
+        }
+    }
+
+    #[test]
+    fn one_visit_passes_all_cancelled_timeouts() {
+        let (timers, stripes, [stripe, _]) = stripes();
+        let add = |tick| Entry::new(&stripe, &timers, tick, Waker::noop().clone(), &|| ());
+        let mut entries = Vec::from_iter((1..=1_000).map(add));
+        let _last = entries.pop();
+        drop(entries);
+        assert!(stripes.take_due(&timers, 1, 2_048).is_empty());
+        assert_eq!(timers.next(), 1_000);
+    }
+
+    #[test]
+    fn a_stripe_frees_its_pages_after_a_burst() {
+        for is_cancelled in [false, true] {
+            let (timers, stripes, [stripe, _]) = stripes();
+            let add = |_| Entry::new(&stripe, &timers, 10, Waker::noop().clone(), &|| ());
+            let mut entries = Vec::from_iter((0..2_000).map(add));
+            entries.retain(|_| !is_cancelled);
+            stripes.take_due(&timers, 10, usize::MAX);
+            drop(entries);
+            assert_eq!(stripe.state.lock().pending.page_count(), 0);
+        }
     }
 
     /// Sweeps have small budgets, and only follow a due timer.

@@ -108,12 +108,12 @@ fn new_stripe(time: &Arc<dyn Timebase>) -> Arc<Stripe> {
     if !time.driver().is_simulated {
         return Arc::new(Stripe::new(None));
     }
-    // A test may jump to the next timer, as a paused runtime does. So the last timeout takes the stripe's timer with it.
+    // A test may jump to the next timer, as a paused runtime does. So no timer outlasts a cancelled timeout.
     let time = Arc::downgrade(time);
-    let on_empty = move |stripe: &Stripe| {
+    let on_cancel = move |stripe: &Stripe| {
         if let Some(time) = time.upgrade() {
-            stripe.clear_idle_timer(&time.driver().timers);
+            stripe.make_timer_exact(&time.driver().timers);
         }
     };
-    Arc::new(Stripe::new(Some(Box::new(on_empty))))
+    Arc::new(Stripe::new(Some(Box::new(on_cancel))))
 }

@@ -102,6 +102,17 @@ fn a_cancelled_timeout_leaves_nothing_scheduled_on_a_manual_clock() {
 }
 
 #[test]
+fn a_cancelled_timeout_is_not_scheduled_beside_a_later_one_on_a_manual_clock() {
+    let time = Time::new();
+    let lock = lock_on(&time);
+    let _held = lock.lock(1).wait();
+    let _late = Task::waiting(lock.lock(1).timeout(100 * SECOND));
+    let early = (1..100).map(|seconds| Task::waiting(lock.lock(1).timeout(seconds * SECOND)));
+    drop(Vec::from_iter(early));
+    assert_eq!(time.leases.sweep(), Some(100 * SECOND + TICK));
+}
+
+#[test]
 fn a_timeout_fires_again_after_the_clock_has_stepped_back() {
     let time = Time::new();
     let lock = lock_on(&time);
