@@ -286,7 +286,9 @@ impl<K: Key, T> Next<K, T> {
     /// Stops waiting, and gives back the item that was reserved meanwhile.
     #[cold]
     fn cancel(&mut self) {
-        if let Some(Reserved { id, .. }) = self.leave() {
+        if let Some(Reserved { id, item, .. }) = self.leave() {
+            // Drop this while the queue still has the item. A rerun may replace it below, and this may be the sweeper.
+            drop(item);
             let given_back = |state: &mut State<K, T>| state.end(id, Outcome::NotClaimed);
             drop(self.worker().shared.change_now(given_back));
         }
