@@ -67,7 +67,7 @@ async fn scripts_have_the_same_results_at_every_isolation_level() {
                 let seen = (result, session.get(STATE).await);
                 match expected.get(step) {
                     Some(expected) => {
-                        assert_eq!(&seen, expected, "seed {seed}, step {step}: {transaction}")
+                        assert_eq!(&seen, expected, "seed {seed}, step {step}: {transaction}");
                     }
                     None => expected.push(seen),
                 }
