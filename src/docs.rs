@@ -3,10 +3,11 @@
 //! | Page | Contents |
 //! |---|---|
 //! | [`guide`] | choosing a type, glossary, fencing, testing, guarantees |
+//! | [`actors`] | actors and thread pools: a supervisor, a shutdown, a test |
 //! | [`service`] | in a web service: idempotency keys, a limit per tenant, logins, jobs, shutdown |
 //! | [`lock`] | keyed locks that never expire, and their reports |
 //! | [`sessions`] | lease servers: leases by key and token, with a value |
-//! | [`values`] | leased maps, single flight and actors |
+//! | [`values`] | leased maps and single flight |
 //! | [`holding`] | renewing a lease (heartbeats), waiting, shutdown |
 //! | [`frameworks`] | recipes for actix, ractor, kameo, rayon and threads |
 //! | [`terms`] | choosing a term (TTL) |
@@ -60,6 +61,8 @@ page!(reads, "../docs/reads.md");
 page!(distributed, "../docs/distributed.md");
 page!(grantors, "../docs/grantors.md");
 // These are only for rustdoc, so that a glob import of this module gains no name.
+#[cfg(any(doc, doctest))]
+page!(actors, "../docs/actors.md");
 #[cfg(any(doc, doctest))]
 page!(frameworks, "../docs/frameworks.md");
 #[cfg(any(doc, doctest))]

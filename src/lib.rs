@@ -88,6 +88,7 @@
 //! }
 //! ```
 //!
+//! [Actors and thread pools](docs::actors) adds a [`Pool`], a supervisor and a shutdown.
 //! There are [recipes](docs::frameworks) for actix, ractor, kameo and rayon.
 //!
 //! # Choosing a type

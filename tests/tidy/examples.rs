@@ -1,4 +1,4 @@
-//! Examples on pages compile as GitHub shows them, so they have none of rustdoc's hidden lines.
+//! Examples on pages compile as GitHub shows them, so they have none of rustdoc's hidden lines. Excerpts match their source.
 
 use crate::assert_none;
 use crate::sources::{Source, documents, pages_in};
@@ -29,4 +29,19 @@ fn pages_have_no_hidden_lines() {
     let count = |text| hidden_lines(&Source::of("a.md", text)).len();
     assert_eq!(count("```rust,no_run\n# let a = 1;\n    #\n```\n```\n# }\n```"), 3);
     assert_eq!(count("```rust\n#[test]\n```\n# Heading\n```sh\n# Comment\n```"), 0);
+}
+
+/// Returns the `rust,ignore` blocks of a page that a program does not contain, whatever their indentation.
+fn misquoted(page: &str, program: &str) -> Vec<String> {
+    let unindented = |code: &str| Vec::from_iter(code.lines().map(str::trim)).join("\n");
+    let program = unindented(program);
+    let blocks = page.split("```rust,ignore\n").skip(1).filter_map(|rest| rest.split_once("```"));
+    blocks.map(|(code, _)| unindented(code)).filter(|code| !program.contains(code)).collect()
+}
+
+#[test]
+fn the_page_on_actors_quotes_the_crawler() {
+    let page = include_str!("../../docs/actors.md");
+    assert_none(misquoted(page, include_str!("../../examples/crawler.rs")));
+    assert!(!misquoted(page, include_str!("../../examples/actors.rs")).is_empty());
 }
