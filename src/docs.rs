@@ -9,7 +9,7 @@
 //! | [`sessions`] | lease servers: leases by key and token, with a value |
 //! | [`values`] | leased maps and single flight |
 //! | [`holding`] | renewing a lease (heartbeats), waiting, shutdown |
-//! | [`frameworks`] | recipes for actix, ractor, kameo, rayon and threads |
+//! | [`frameworks`] | recipes for actix, ractor, kameo and rayon |
 //! | [`terms`] | choosing a term (TTL) |
 //! | [`mistakes`] | failure modes and pitfalls |
 //! | [`metrics`] | metrics and tracing |
