@@ -34,6 +34,8 @@ mix_release() {
     # Today's tests go, as they may have moved. Today's manifests stay, as they must match the lockfile.
     find "$1"/{,grantors/postgres/}tests -type f ! -name Cargo.toml -delete
     git archive "$release" .ci {,grantors/postgres/}{tests,examples} | tar -xm -C "$1" --exclude=Cargo.toml
+    # The release's demos compare these pages with their own code.
+    git archive "$release" docs/{frameworks,service}.md | tar -xm -C "$1"
     ((${#replaced_files[@]} == 0)) || tar -c "${replaced_files[@]}" | tar -x -C "$1"
     for crate in "" grantors/postgres/; do
         # Today's pages stay, as tests check that they state a limit or a metric. Their examples become plain text.
