@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use std::{env, process, thread};
 
 use crate::keyed::replay::{self, Trace};
-use crate::keyed::{cold, contended, footprint, guarded, inflight, queued};
+use crate::keyed::{cold, contended, footprint, guarded, queued};
 use crate::large::{busy, pairs};
 use crate::measure::Pace;
 use crate::report::Report;
@@ -55,7 +55,6 @@ pub(crate) const GROUPS: &[Group] = &[
         guarded::guarded(report, pace, traces);
     }),
     Group::plain("keyed/cold.rs", cold::cold),
-    Group::plain("keyed/inflight.rs", inflight::inflight),
     Group::plain("requests.rs", requests::requests),
     Group::plain("permits.rs", permits::permits),
     Group::plain("claims.rs", claims::claims),

@@ -5,7 +5,6 @@ pub(crate) mod cold;
 pub(crate) mod contended;
 pub(crate) mod footprint;
 pub(crate) mod guarded;
-pub(crate) mod inflight;
 pub(crate) mod queued;
 pub(crate) mod replay;
 mod tasks;
