@@ -13,8 +13,8 @@ use crate::large::{busy, pairs};
 use crate::measure::Pace;
 use crate::report::Report;
 use crate::{
-    actors, calls, cells, claims, convoy, growth, handover, held, lapse, lasting, memory, million,
-    one_off, permits, pool, requests, session_values, tail, timers, turnover, values,
+    actors, calls, cells, claims, convoy, growth, handover, held, lapse, lasting, million, one_off,
+    permits, pool, requests, session_values, tail, timers, turnover, values,
 };
 
 /// Tells a child process the file of its group. It has the arguments of its parent.
@@ -67,7 +67,6 @@ pub(crate) const GROUPS: &[Group] = &[
     Group::plain("large/pairs.rs", pairs::time_in_pools),
     Group::plain("large/busy.rs", busy::peak_memory),
     Group::plain("keyed/footprint.rs", footprint::footprint),
-    Group::plain("memory.rs", |report, _| memory::memory(report)),
     Group::plain("turnover.rs", |report, _| turnover::turnover(report)),
 ];
 

@@ -13,8 +13,8 @@ use cpu_time::ProcessTime;
 use leasehold::Sessions;
 use leasehold::table::{HolderId, LeaseTable};
 
-use crate::large::busy::peak_kib;
 use crate::measure::{Figure, Pace};
+use crate::memory::peak_kib;
 use crate::report::Report;
 
 /// Tells a child process what to measure: the indices of the load and the store, and the number of keys.

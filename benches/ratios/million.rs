@@ -14,8 +14,8 @@ use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
-use crate::large::busy::peak_kib;
 use crate::measure::Pace;
+use crate::memory::peak_kib;
 use crate::report::Report;
 
 const COUNT: u64 = 1_000_000;

@@ -43,7 +43,6 @@ impl Report {
 
     /// Prints a cell that is an amount.
     pub(crate) fn amount(&self, name: &str, unit: &str, amount: f64) {
-        // With all digits, so that a single allocation in a million operations shows.
         self.cell(name, &format!("{unit} {amount}"));
     }
 

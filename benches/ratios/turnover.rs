@@ -89,5 +89,5 @@ fn bytes_each<S, T: Copy>(
         settle(&store);
         store
     });
-    taken.bytes as f64 / ENTRIES as f64
+    taken as f64 / ENTRIES as f64
 }

@@ -1,7 +1,6 @@
 //! A common interface of the table and the other maps, and the keys and holders of all benchmarks.
 
 use std::hint::black_box;
-use std::mem;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -52,15 +51,6 @@ pub trait Leases: Sync + Sized {
                 black_box(refusal);
                 false
             }
-        }
-    }
-
-    /// Grants each of the first `keys` keys, and keeps the leases.
-    fn hold(&self, keys: usize, holder: HolderId) {
-        for index in 0..keys {
-            let held = self.acquire(key(index), holder);
-            assert!(held.is_ok(), "{}: refused a free key", Self::NAME);
-            mem::forget(held);
         }
     }
 

@@ -31,7 +31,7 @@ pub(crate) fn footprint(report: &Report, pace: Pace) {
 fn bytes_after(keys: u64) -> f64 {
     let holder = Leases::<u64>::default().holder("ann", TERM);
     let run = || (0..keys).for_each(|key| drop(holder.acquire(key).wait().expect("it is free")));
-    HEAP.taken_by(run).1.bytes as f64
+    HEAP.taken_by(run).1 as f64
 }
 
 /// Includes the whole instance and the `Lease` values. A replacement releases a random lease for one on a new key.
@@ -48,7 +48,7 @@ fn bytes_per_lease(count: u64, replacements: u64) -> f64 {
         holder.leases().sweep();
         (holder, held)
     });
-    taken.bytes as f64 / count as f64
+    taken as f64 / count as f64
 }
 
 /// Returns the memory of an empty map that once had so many entries, without that of its `Leases`.
@@ -62,5 +62,5 @@ fn bytes_of_emptied_map(entries: u64) -> f64 {
             map.update(&lease, |entry| *entry = value).expect("it is held");
         }
     }
-    -HEAP.taken_by(|| drop(map)).1.bytes as f64
+    -HEAP.taken_by(|| drop(map)).1 as f64
 }

@@ -2,10 +2,11 @@
 
 use std::process::Command;
 use std::sync::Barrier;
-use std::{env, fs, thread};
+use std::{env, thread};
 
 use super::kinds::{Kind, SESSION_NEW_KEYS, TABLE_NEW_KEYS, key};
 use crate::measure::Pace;
+use crate::memory::peak_kib;
 use crate::report::Report;
 
 const KINDS: [Kind; 2] = [TABLE_NEW_KEYS, SESSION_NEW_KEYS];
@@ -54,10 +55,4 @@ pub(crate) fn run_if_child() {
     });
     println!("{}", peak_kib() >> 10);
     std::process::exit(0);
-}
-
-pub(crate) fn peak_kib() -> u64 {
-    let status = fs::read_to_string("/proc/self/status").unwrap();
-    let line = status.lines().find(|line| line.starts_with("VmHWM:")).unwrap();
-    line.split_whitespace().nth(1).unwrap().parse().unwrap()
 }

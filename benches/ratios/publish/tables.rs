@@ -341,9 +341,7 @@ const FOOTPRINT: Table = Table {
         ("One that is empty again after 10,000 entries, KiB", "map_heap_emptied"),
     ],
     saved_only: &[
-        "bytes_per_resource",
         "wake_ups_200000/grown",
-        "allocs_per_op",
         "large_busy_table_new_keys_512/peak",
         "large_busy_session_new_keys_512/peak",
     ],
