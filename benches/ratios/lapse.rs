@@ -71,14 +71,6 @@ impl Load {
         }
     }
 
-    fn rounds(self, pace: Pace) -> usize {
-        match self {
-            // It takes several seconds.
-            Self::Steady => 1,
-            Self::Flood(_) => pace.long_rounds(),
-        }
-    }
-
     fn run(self, keys: u64, insert: &Insert) {
         let insert = |number| insert(fastrand::Rng::with_seed(number).u128(..));
         match self {
@@ -169,7 +161,7 @@ pub(crate) fn lapses(report: &Report, pace: Pace) {
                 continue;
             }
             let round = |_| [ours, peer].map(|store| run_child(index, store, load.keys(pace)));
-            let rounds = Vec::from_iter((0..load.rounds(pace)).map(round));
+            let rounds = Vec::from_iter((0..pace.long_rounds()).map(round));
             for (at, (metric, unit)) in METRICS.iter().enumerate() {
                 let side = |side: usize| Vec::from_iter(rounds.iter().map(|round| round[side][at]));
                 report.amounts(&cell(metric), unit, Figure::of(&side(0), &side(1)));
@@ -202,7 +194,9 @@ pub(crate) fn run_if_child() {
         assert!(last_deadline.elapsed().as_secs() < 60, "expiries are missing");
         thread::sleep(INTERVAL);
     }
-    let late = last_deadline.elapsed().as_secs_f64() * 1e3;
+    let late = last_deadline.elapsed().div_duration_f64(Duration::from_millis(1));
+    // The loop above polls, so it resolves only milliseconds. A baseline near zero would make the ratio arbitrary.
+    let late = late.round().max(1.0);
     println!("{} {} {late}", cpu.elapsed().as_nanos() / u128::from(keys), peak_kib() >> 10);
     std::process::exit(0);
 }
