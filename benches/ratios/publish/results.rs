@@ -71,6 +71,8 @@ pub(super) enum Field {
     Ours,
     Baseline,
     Ratio,
+    OursMillis,
+    BaselineMillis,
     OursBytes,
     BaselineBytes,
     P50,
@@ -93,6 +95,8 @@ impl Field {
             Self::Ours => "ours_ns",
             Self::Baseline => "ref_ns",
             Self::Ratio => "ratio",
+            Self::OursMillis => "ours_ms",
+            Self::BaselineMillis => "ref_ms",
             Self::OursBytes => "ours_bytes",
             Self::BaselineBytes => "ref_bytes",
             Self::P50 => "p50_ns",
@@ -110,6 +114,7 @@ impl Field {
     pub(super) fn format(self, value: f64) -> String {
         match self {
             Self::Ours | Self::Baseline | Self::P50 | Self::P999 | Self::Max => duration(value),
+            Self::OursMillis | Self::BaselineMillis => format!("{value:.0} ms"),
             // A loss is bold.
             Self::Ratio if value > 1.005 => format!("**{value:.2}**"),
             Self::Ratio => format!("{value:.2}"),

@@ -16,6 +16,7 @@ pub(super) const PERFORMANCE: &[Table] = &[
     QUEUED,
     REQUESTS,
     SESSIONS,
+    LATENESS,
     TABLE,
     POOL,
     OTHERS,
@@ -100,11 +101,10 @@ const HELD: Table = Table {
     name: "held",
     heading: "Held keys",
     columns: &[
-        column("`Leases`", &["", "1"], Field::Ours),
-        column("`LeaseTable`", &["_table", "1"], Field::Ours),
         column("Baseline", &["", "1"], Field::Baseline),
-        column("`Leases`, ratio", &["", "1"], Field::Ratio),
+        column("`Leases`", &["", "1"], Field::Ratio),
         column("On two threads", &["", "2"], Field::Ratio),
+        column("`LeaseTable`", &["_table", "1"], Field::Ratio),
     ],
     rows: &[
         ("1,000", "held*_u64_1000_t*/best"),
@@ -123,15 +123,17 @@ const TAIL: Table = Table {
         column("Maximum", &["equal"], Field::Max),
         column("Over 1 ms", &["equal"], Field::Stalls),
         column("Of", &["equal"], Field::Requests),
-        column("Maximum, neighbour at nice 19", &["nice"], Field::Max),
+        column("p99.9, nice", &["nice"], Field::P999),
+        column("Maximum, nice", &["nice"], Field::Max),
     ],
     rows: &[
         ("`Leases`", "tail_*_leases"),
+        ("`LeaseTable`", "tail_*_table"),
         ("`dashmap`", "tail_*_dashmap"),
         ("`lockmap`", "tail_*_lockmap"),
         ("none", "tail_*_none"),
     ],
-    saved_only: &["tail_*_lock", "tail_*_table"],
+    saved_only: &["tail_*_lock"],
 };
 
 const FREE: Table = Table {
@@ -241,6 +243,26 @@ const SESSIONS: Table = Table {
     ],
 };
 
+const LATENESS: Table = Table {
+    name: "lateness",
+    heading: "Load, store",
+    columns: &[
+        column("Lateness", &["late"], Field::OursMillis),
+        column("`heaps`", &["late"], Field::BaselineMillis),
+        column("Ratio", &["late"], Field::Ratio),
+        column("CPU time", &["cpu"], Field::Ratio),
+    ],
+    rows: &[
+        ("Steady, `Sessions`", "lapse_steady_dropped/*"),
+        ("Steady, `Sessions::expired`", "lapse_steady_received/*"),
+        ("Steady, `LeaseTable`", "lapse_steady_listener/*"),
+        ("Flood, `Sessions`", "lapse_flood_t64_dropped/*"),
+        ("Flood, `Sessions::expired`", "lapse_flood_t64_received/*"),
+        ("Flood, `LeaseTable`", "lapse_flood_t64_listener/*"),
+    ],
+    saved_only: &[],
+};
+
 const TABLE: Table = Table {
     name: "table",
     heading: "Keys",
@@ -285,6 +307,12 @@ const OTHERS: Table = Table {
             "permits_0_of_4/semaphore",
         ),
         ("The last of 1,000 permits | the same", "permits_999_of_1000/semaphore"),
+        ("A handover between threads | a fair `parking_lot` unlock", "handover/parking_lot_fair"),
+        (
+            "A table's grant, two renewals and expiry | a locked `DelayQueue`",
+            "timers_whole/delayqueue",
+        ),
+        ("A request among 512 threads, worst type | two threads", "large_pool_worst_512/two"),
         ("A writer in a convoy of 128 threads, CPU time | a `KeyedLock`", "convoy_write_t128/lock"),
         ("The slowest grant while a table grows to a million keys | `dashmap`", "grow_max/dashmap"),
         (
@@ -292,31 +320,7 @@ const OTHERS: Table = Table {
             "after_200000/fresh",
         ),
     ],
-    saved_only: &[
-        "permits_shared/key_mutex",
-        "handover/parking_lot_fair",
-        "convoy_permit_t128/lock",
-        "timers_whole/delayqueue",
-        "large_pool_worst_512/two",
-        "lapse_steady_dropped/cpu",
-        "lapse_steady_dropped/peak",
-        "lapse_steady_dropped/late",
-        "lapse_steady_received/cpu",
-        "lapse_steady_received/peak",
-        "lapse_steady_received/late",
-        "lapse_steady_listener/cpu",
-        "lapse_steady_listener/peak",
-        "lapse_steady_listener/late",
-        "lapse_flood_t64_dropped/cpu",
-        "lapse_flood_t64_dropped/peak",
-        "lapse_flood_t64_dropped/late",
-        "lapse_flood_t64_received/cpu",
-        "lapse_flood_t64_received/peak",
-        "lapse_flood_t64_received/late",
-        "lapse_flood_t64_listener/cpu",
-        "lapse_flood_t64_listener/peak",
-        "lapse_flood_t64_listener/late",
-    ],
+    saved_only: &["permits_shared/key_mutex", "convoy_permit_t128/lock"],
 };
 
 const LEASE_MEMORY: Table = Table {
@@ -337,13 +341,22 @@ const FOOTPRINT: Table = Table {
     rows: &[
         ("Growth of a `Leases` over millions of one-off keys, KiB", "keyed_heap_after_one_offs"),
         ("Peak of a process with a million idle actors, MiB", "million_actors/peak"),
+        (
+            "Peak with 512 threads and one-off keys: `LeaseTable`, MiB",
+            "large_busy_table_new_keys_512/peak",
+        ),
+        ("The same: `Sessions`, MiB", "large_busy_session_new_keys_512/peak"),
         ("A new `LeasedMap`, KiB", "map_heap_new"),
         ("One that is empty again after 10,000 entries, KiB", "map_heap_emptied"),
     ],
     saved_only: &[
         "wake_ups_200000/grown",
-        "large_busy_table_new_keys_512/peak",
-        "large_busy_session_new_keys_512/peak",
+        "lapse_steady_dropped/peak",
+        "lapse_steady_received/peak",
+        "lapse_steady_listener/peak",
+        "lapse_flood_t64_dropped/peak",
+        "lapse_flood_t64_received/peak",
+        "lapse_flood_t64_listener/peak",
     ],
 };
 
