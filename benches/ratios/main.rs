@@ -189,6 +189,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         group.measure(&options.report(), options.pace(), &traces);
         return Ok(());
     }
+    // Before anything is measured, and in every mode, so that a run without `--publish` checks it too.
+    publish::losses::assert_classified();
     println!("{LEGEND}");
     match options.mode {
         Mode::Cells => run_groups(|_| Ok(())),

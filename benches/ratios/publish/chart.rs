@@ -95,15 +95,31 @@ impl Panel {
     }
 }
 
-/// Returns the names of the cells that the chart shows.
-pub(super) fn cells() -> Vec<String> {
-    let held = COUNTS.into_iter().flat_map(held_cells);
-    let of_priority = |&priority| TAIL_LINES.map(|(subject, _)| tail::cell(priority, subject));
-    held.chain(Priority::ALL.iter().flat_map(of_priority)).collect()
+/// Returns the cell and the field of each point.
+pub(super) fn shown() -> Vec<(String, Field)> {
+    let mut points = Vec::from_iter(COUNTS.into_iter().flat_map(held_points));
+    for &priority in Priority::ALL {
+        for (subject, _) in TAIL_LINES {
+            points.extend(tail_points(priority, subject));
+        }
+    }
+    points
 }
 
-fn held_cells(count: usize) -> [String; 2] {
-    [format!("held_u64_{count}_t1/best"), format!("held_table_u64_{count}_t1/best")]
+/// Returns the names of the cells that the chart shows.
+pub(super) fn cells() -> Vec<String> {
+    shown().into_iter().map(|(cell, _)| cell).collect()
+}
+
+/// Returns the points of `Leases`, the table and the baseline.
+fn held_points(count: usize) -> [(String, Field); 3] {
+    let leases = format!("held_u64_{count}_t1/best");
+    let table = format!("held_table_u64_{count}_t1/best");
+    [(leases.clone(), Field::Ours), (table, Field::Ours), (leases, Field::Baseline)]
+}
+
+fn tail_points(priority: Priority, subject: Subject) -> [(String, Field); 3] {
+    [Field::P50, Field::P999, Field::Max].map(|field| (tail::cell(priority, subject), field))
 }
 
 /// Returns the chart, if all of its cells were measured.
@@ -126,11 +142,7 @@ fn value(results: &Results, cell: &str, field: Field) -> f64 {
 /// The horizontal axis is logarithmic, and the vertical one starts at zero.
 fn held_keys(svg: &mut Svg, results: &Results) {
     let series = [LEASES, TABLE, MAPS];
-    let nanos = |count| {
-        let [leases, table] = &held_cells(count);
-        [(leases, Field::Ours), (table, Field::Ours), (leases, Field::Baseline)]
-            .map(|(cell, field)| value(results, cell, field))
-    };
+    let nanos = |count| held_points(count).map(|(cell, field)| value(results, &cell, field));
     HELD.title(svg, "Time per request", "Grant a new key, check a lease, release one. One thread.");
     HELD.legend(svg, &series);
 
@@ -164,8 +176,7 @@ fn round_step(least: f64) -> usize {
 /// The scenarios stand side by side. The vertical axis is logarithmic, from 10 ns.
 fn tail_latency(svg: &mut Svg, results: &Results) {
     let latencies = |priority, subject| {
-        let cell = tail::cell(priority, subject);
-        [Field::P50, Field::P999, Field::Max].map(|field| value(results, &cell, field))
+        tail_points(priority, subject).map(|(cell, field)| value(results, &cell, field))
     };
     let note = "Acquire and release a free key, while a neighbour uses other keys.";
     TAIL.title(svg, "Tail latency on busy CPUs", note);

@@ -1,7 +1,7 @@
 //! The README's results: the words of each, and the cells and fields of its values.
 
-use super::Value::{Cell, Losses, Worst};
-use super::results::Field::{CpuPercent, Ours, Requests, Stalls};
+use super::Value::{Cell, Losses, Ratio, Worst};
+use super::results::Field::{Max, Ours};
 use super::{Item, List};
 
 pub(super) const README: &[List] = &[RESULTS];
@@ -10,31 +10,34 @@ const RESULTS: List = List {
     name: "results",
     items: &[
         Item {
-            text: "Granting and releasing a free key takes {}, and checking a lease {}.",
-            values: &[Cell("calls_leases_new/clock", Ours), Cell("calls_leases_check/clock", Ours)],
-        },
-        Item {
-            text: "On oversubscribed CPUs, choose leasehold for tail latency, as a locked map waits for preempted threads. With new keys, `dashmap`'s worst case, {} of its {} requests took over a millisecond, and {} of our {}.",
+            text: "**Faster in parallel:** a free key takes {} the time of the fastest keyed lock on two threads, and {} (about {}) on one.",
             values: &[
-                Cell("tail_equal_dashmap", Stalls),
-                Cell("tail_equal_dashmap", Requests),
-                Cell("tail_equal_leases", Stalls),
-                Cell("tail_equal_leases", Requests),
+                Ratio("keyed_traces_t2_shared/best"),
+                Ratio("keyed_traces_t1_shared/best"),
+                Cell("keyed_traces_t1_shared/best", Ours),
             ],
         },
         Item {
-            text: "A million idle actors take {}, while nobody waits for their keys.",
-            values: &[Cell("million_actors", CpuPercent)],
-        },
-        Item {
-            text: "**The main losses**, in multiples of a peer's time: {}. \
-                In the worst contended workloads of `Leases` and `KeyedLock`, threads take {} times as long as with the fastest keyed lock, and tasks {}. \
-                See the [full results](docs/performance.md).",
+            text: "**Faster async requests:** at most {} the time of keyed locks with timeouts, but up to {} on contended keys.",
             values: &[
-                Losses,
-                Worst(&["contended_threads_worst/best", "contended_threads_worst_lock/best"]),
+                Worst(&[
+                    "guarded_run_t1/best",
+                    "guarded_run_t2/best",
+                    "guarded_renew_for_t1/best",
+                    "guarded_renew_for_t2/best",
+                    "guarded_plain_t1/best",
+                    "guarded_plain_t2/best",
+                ]),
                 Worst(&["contended_tasks_worst/best", "contended_tasks_worst_lock/best"]),
             ],
+        },
+        Item {
+            text: "**Shorter stalls on busy CPUs:** the slowest request for a new key took {} with `Leases`, and {} with `dashmap`.",
+            values: &[Cell("tail_equal_leases", Max), Cell("tail_equal_dashmap", Max)],
+        },
+        Item {
+            text: "**The largest losses:** {}. See [all results](docs/performance.md).",
+            values: &[Losses],
         },
     ],
 };

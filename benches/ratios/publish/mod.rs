@@ -6,11 +6,11 @@
 
 pub(crate) mod chart;
 mod lists;
-mod losses;
+pub(crate) mod losses;
 pub(crate) mod results;
 mod tables;
 
-use self::results::{Field, Results};
+use self::results::{Field, Results, multiple};
 use crate::{load, path, save};
 
 pub(crate) const README: Page = Page { file: "README.md", tables: &[], lists: lists::README };
@@ -25,9 +25,8 @@ pub(crate) fn cells(pages: &[Page]) -> Vec<String> {
     let mut cells = chart::cells();
     for table in pages.iter().flat_map(|page| page.tables) {
         let shown = table.rows.iter().map(|(_, pattern)| pattern);
-        for pattern in shown.chain(table.saved_only) {
-            cells.extend(table.columns.iter().filter_map(|column| table.cell(pattern, column)));
-        }
+        let entries = shown.chain(table.saved_only).flat_map(|pattern| table.entries(pattern));
+        cells.extend(entries.map(|(cell, _)| cell));
     }
     for item in pages.iter().flat_map(|page| page.lists).flat_map(|list| list.items) {
         cells.extend(item.values.iter().flat_map(Value::cells));
@@ -105,6 +104,17 @@ impl Table {
         Some(if name.starts_with("grant_release_") { name.replace("_t1", "") } else { name })
     }
 
+    /// Returns the cell and the field of each entry in a row.
+    fn entries(&self, pattern: &str) -> Vec<(String, Field)> {
+        let entry = |column: &Column| Some((self.cell(pattern, column)?, column.field));
+        self.columns.iter().filter_map(entry).collect()
+    }
+
+    /// Returns the cell and the field of each entry that the page shows.
+    fn shown(&self) -> Vec<(String, Field)> {
+        self.rows.iter().flat_map(|(_, pattern)| self.entries(pattern)).collect()
+    }
+
     fn to_markdown(&self, results: &Results) -> String {
         let headings = Vec::from_iter(self.columns.iter().map(|column| column.heading));
         let headings = format!("{} | {} | Cell", self.heading, headings.join(" | "));
@@ -138,29 +148,41 @@ struct Item {
 
 enum Value {
     Cell(&'static str, Field),
-    /// The largest ratio of these cells.
+    /// The ratio of a cell, as a multiple.
+    Ratio(&'static str),
+    /// The largest ratio of these cells, as a multiple.
     Worst(&'static [&'static str]),
     /// The [largest losses](losses) to peers.
     Losses,
 }
 
 impl Value {
-    fn cells(&self) -> Vec<String> {
+    /// Returns the cells and fields that it quotes. The losses only repeat what is shown elsewhere.
+    fn shown(&self) -> Vec<(String, Field)> {
         match *self {
-            Self::Cell(cell, _) => vec![cell.to_owned()],
-            Self::Worst(cells) => Vec::from_iter(cells.iter().copied().map(str::to_owned)),
-            Self::Losses => losses::candidates(),
+            Self::Cell(cell, field) => vec![(cell.to_owned(), field)],
+            Self::Ratio(cell) => vec![(cell.to_owned(), Field::Ratio)],
+            Self::Worst(cells) => cells.iter().map(|&it| (it.to_owned(), Field::Ratio)).collect(),
+            Self::Losses => Vec::new(),
+        }
+    }
+
+    fn cells(&self) -> Vec<String> {
+        match self {
+            Self::Losses => losses::cells(),
+            _ => self.shown().into_iter().map(|(cell, _)| cell).collect(),
         }
     }
 
     fn show(&self, results: &Results) -> String {
         match *self {
             Self::Cell(cell, field) => results.show(cell, field),
+            Self::Ratio(cell) => multiple(results.get(cell, Field::Ratio)),
             Self::Worst(cells) => {
                 // A missing cell may be the worst, so it shows as unmeasured.
                 let ratio = |cell| results.get(cell, Field::Ratio).unwrap_or(f64::INFINITY);
                 let worst = cells.iter().max_by(|a, b| ratio(a).total_cmp(&ratio(b)));
-                results.show(worst.expect("there are cells"), Field::Ratio)
+                multiple(results.get(worst.expect("there are cells"), Field::Ratio))
             }
             Self::Losses => losses::largest(results),
         }

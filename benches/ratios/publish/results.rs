@@ -8,6 +8,8 @@ use crate::{load, path, save};
 const FILE: &str = "benches/ratios/results.txt";
 /// Starts a line with the command and the machine of a run.
 const RUN: &str = "run ";
+/// Stands for the value of a missing cell.
+const UNMEASURED: &str = "unmeasured";
 
 #[derive(Default)]
 pub(crate) struct Results {
@@ -53,7 +55,7 @@ impl Results {
 
     /// Returns a value as the pages show it.
     pub(super) fn show(&self, cell: &str, field: Field) -> String {
-        self.get(cell, field).map_or("unmeasured".into(), |value| field.format(value))
+        self.get(cell, field).map_or(UNMEASURED.into(), |value| field.format(value))
     }
 
     pub(super) fn get(&self, cell: &str, field: Field) -> Option<f64> {
@@ -134,6 +136,11 @@ fn machine() -> String {
     let line = info.lines().find(|line| line.starts_with("model name"));
     let model = line.and_then(|line| line.split_once(':')).map(|(_, model)| model.trim());
     format!("{cpus} CPUs ({}, {OS})", model.unwrap_or(ARCH))
+}
+
+/// Formats a ratio for a sentence.
+pub(super) fn multiple(ratio: Option<f64>) -> String {
+    ratio.map_or(UNMEASURED.into(), |ratio| format!("{ratio:.2}×"))
 }
 
 /// Formats nanoseconds with a unit that leaves two or three digits.
