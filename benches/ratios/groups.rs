@@ -9,12 +9,12 @@ use std::{env, process, thread};
 
 use crate::keyed::replay::{self, Trace};
 use crate::keyed::{cold, contended, footprint, guarded, queued};
-use crate::large::{busy, pairs};
+use crate::large::pairs;
 use crate::measure::Pace;
 use crate::report::Report;
 use crate::{
-    actors, calls, cells, claims, convoy, growth, handover, held, lapse, lasting, million, one_off,
-    permits, pool, requests, session_values, tail, timers, turnover, values,
+    actors, busy, calls, cells, claims, convoy, growth, handover, held, lapse, lasting, million,
+    one_off, permits, pool, requests, session_values, tail, timers, turnover, values,
 };
 
 /// Tells a child process the file of its group. It has the arguments of its parent.
@@ -61,11 +61,10 @@ pub(crate) const GROUPS: &[Group] = &[
     Group::plain("handover.rs", handover::handover),
     Group::plain("convoy.rs", convoy::convoys),
     Group::plain("timers.rs", timers::timers),
-    Group::plain("busy.rs", |report, _| crate::busy::busy(report)),
+    Group::plain("busy.rs", |report, _| busy::busy(report)),
     Group::plain("growth.rs", growth::growth),
     Group::plain("lapse.rs", lapse::lapses),
     Group::plain("large/pairs.rs", pairs::time_in_pools),
-    Group::plain("large/busy.rs", busy::peak_memory),
     Group::plain("keyed/footprint.rs", footprint::footprint),
     Group::plain("turnover.rs", |report, _| turnover::turnover(report)),
 ];

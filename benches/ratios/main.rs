@@ -181,7 +181,6 @@ impl Options {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
-    large::busy::run_if_child();
     lapse::run_if_child();
     let options = Options::from_arguments()?;
     let traces = options.read_traces()?;

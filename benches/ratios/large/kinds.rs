@@ -19,15 +19,12 @@ pub(super) type Request = Box<dyn Fn(u64) + Sync>;
 /// A name, and a function that creates an instance and returns the request on it.
 pub(super) type Kind = (&'static str, fn() -> Request);
 
-pub(super) const TABLE_NEW_KEYS: Kind = ("table_new_keys", || table(new_key));
-pub(super) const SESSION_NEW_KEYS: Kind = ("session_new_keys", session_new_keys);
-
 pub(super) const KINDS: &[Kind] = &[
     ("table_u64", || table(|key| key)),
     ("table_uuid", || table(u128::from)),
-    TABLE_NEW_KEYS,
+    ("table_new_keys", || table(new_key)),
     ("session_renew", session_renew),
-    SESSION_NEW_KEYS,
+    ("session_new_keys", session_new_keys),
     ("lock", lock),
     ("read", || holding(KeyedRwLock::<u64>::new(), |lock, key| lock.read(key).wait())),
     ("value", value),

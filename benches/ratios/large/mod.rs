@@ -1,5 +1,4 @@
-//! Large thread pools: peak memory, and the time of a request.
+//! The time of a request in a large thread pool.
 
-pub(crate) mod busy;
 mod kinds;
 pub(crate) mod pairs;

@@ -341,11 +341,6 @@ const FOOTPRINT: Table = Table {
     rows: &[
         ("Growth of a `Leases` over millions of one-off keys, KiB", "keyed_heap_after_one_offs"),
         ("Peak of a process with a million idle actors, MiB", "million_actors/peak"),
-        (
-            "Peak with 512 threads and one-off keys: `LeaseTable`, MiB",
-            "large_busy_table_new_keys_512/peak",
-        ),
-        ("The same: `Sessions`, MiB", "large_busy_session_new_keys_512/peak"),
         ("A new `LeasedMap`, KiB", "map_heap_new"),
         ("One that is empty again after 10,000 entries, KiB", "map_heap_emptied"),
     ],
