@@ -14,7 +14,7 @@ use crate::measure::Pace;
 use crate::report::Report;
 use crate::{
     actors, busy, calls, cells, claims, convoy, growth, handover, held, lapse, lasting, million,
-    one_off, permits, pool, requests, session_values, tail, timers, turnover, values,
+    one_off, permits, pool, requests, session_values, tail, turnover, values,
 };
 
 /// Tells a child process the file of its group. It has the arguments of its parent.
@@ -60,7 +60,6 @@ pub(crate) const GROUPS: &[Group] = &[
     Group::plain("claims.rs", claims::claims),
     Group::plain("handover.rs", handover::handover),
     Group::plain("convoy.rs", convoy::convoys),
-    Group::plain("timers.rs", timers::timers),
     Group::plain("busy.rs", |report, _| busy::busy(report)),
     Group::plain("growth.rs", growth::growth),
     Group::plain("lapse.rs", lapse::lapses),

@@ -30,7 +30,6 @@ mod requests;
 mod session_values;
 mod svg;
 mod tail;
-mod timers;
 mod turnover;
 mod values;
 

@@ -36,7 +36,6 @@ const SUBJECTS: &[(&str, &str)] = &[
     ("pool_*", "a closure in a `Pool`"),
     ("requests_*", "a `KeyedRwLock`"),
     ("sessions_*", "a call on `Sessions`"),
-    ("timers_*", "a grant and its expiry"),
     ("values_guard*", "a `LockedMap` update"),
     ("values_update*", "a `LeasedMap` update"),
 ];
@@ -46,7 +45,6 @@ const BASELINES: &[(&str, Option<&str>)] = &[
     ("*/best", Some("the fastest peer")),
     ("*/blocking", Some("`blocking`")),
     ("*/dashmap", Some("`dashmap`")),
-    ("*/delayqueue", Some("`DelayQueue`")),
     ("*/heaps", Some("locked maps")),
     ("*/lockmap", Some("`lockmap`")),
     ("*/maps", Some("locked maps")),

@@ -308,10 +308,6 @@ const OTHERS: Table = Table {
         ),
         ("The last of 1,000 permits | the same", "permits_999_of_1000/semaphore"),
         ("A handover between threads | a fair `parking_lot` unlock", "handover/parking_lot_fair"),
-        (
-            "A table's grant, two renewals and expiry | a locked `DelayQueue`",
-            "timers_whole/delayqueue",
-        ),
         ("A request among 512 threads, worst type | two threads", "large_pool_worst_512/two"),
         ("A writer in a convoy of 128 threads, CPU time | a `KeyedLock`", "convoy_write_t128/lock"),
         ("The slowest grant while a table grows to a million keys | `dashmap`", "grow_max/dashmap"),
