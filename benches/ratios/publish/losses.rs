@@ -154,10 +154,10 @@ impl Comparison {
         let subject = match (side, field) {
             (Subject::Dashmap | Subject::Lockmap | Subject::NoLock, _) => return Vec::new(),
             (Subject::Leases, Field::P50) => "the median latency of `Leases`",
-            (Subject::Leases, Field::P999) => "the p99.9 of `Leases`",
+            (Subject::Leases, Field::P999) => "the p99.9 latency of `Leases`",
             (Subject::Leases, Field::Max) => "the slowest request to `Leases`",
             (Subject::Table, Field::P50) => "`LeaseTable`'s median latency",
-            (Subject::Table, Field::P999) => "`LeaseTable`'s p99.9",
+            (Subject::Table, Field::P999) => "`LeaseTable`'s p99.9 latency",
             (Subject::Table, Field::Max) => "`LeaseTable`'s slowest request",
             _ => panic!("a page shows `{cell}`, which may be a loss: name its subject"),
         };

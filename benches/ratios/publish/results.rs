@@ -120,7 +120,7 @@ impl Field {
             // A loss is bold.
             Self::Ratio if value > 1.005 => format!("**{value:.2}**"),
             Self::Ratio => format!("{value:.2}"),
-            Self::CpuPercent => format!("{value:.2}% of a core"),
+            Self::CpuPercent => format!("{value:.2}%"),
             Self::BlockedTerms => format!("{value:.1} TTLs"),
             Self::Lost | Self::Stalls | Self::Requests => grouped(value as usize),
             Self::Amount if 0.0 < value && value < 1.0 => format!("{value:.3}"),

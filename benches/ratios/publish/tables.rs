@@ -28,11 +28,7 @@ const fn column(heading: &'static str, fills: &'static [&'static str], field: Fi
     Column { heading, fills, field }
 }
 
-const TIMES: &[Column] = &[
-    column("Ours", &[], Field::Ours),
-    column("Theirs", &[], Field::Baseline),
-    column("Ratio", &[], Field::Ratio),
-];
+const TIMES: &[Column] = &[column("Ours", &[], Field::Ours), column("Ratio", &[], Field::Ratio)];
 const THREADS: &[Column] =
     &[column("One thread", &["_t1"], Field::Ratio), column("Two threads", &["_t2"], Field::Ratio)];
 
@@ -45,10 +41,10 @@ const CALLS: Table = Table {
     ],
     rows: &[
         ("Grant and release a recurring key", "calls_*_recurring/clock"),
-        ("Grant and release a new key", "calls_*_new/clock"),
+        ("The same, new key", "calls_*_new/clock"),
         ("`check`", "calls_*_check/clock"),
         (
-            "An early `renew`: `Leases` only checks, the table moves its deadline",
+            "`renew` with a TTL left: `Leases` only checks, the table moves its deadline",
             "calls_*_renew/clock",
         ),
     ],
@@ -61,11 +57,11 @@ const RENEWALS: Table = Table {
     columns: TIMES,
     rows: &[
         ("A heartbeat, 3,000 held", "beats_3000/heaps"),
-        ("A heartbeat, 100,000 held", "beats_100000/heaps"),
+        ("The same, 100,000", "beats_100000/heaps"),
         ("A grant and its expiry, 3,000 at a time", "expiry_3000/heaps"),
-        ("A grant and its expiry, 100,000 at a time", "expiry_100000/heaps"),
+        ("The same, 100,000", "expiry_100000/heaps"),
         ("A message to one of 1,000 actors", "busy_1000/timeouts"),
-        ("A message to one of 30,000 actors", "busy_30000/timeouts"),
+        ("The same, 30,000", "busy_30000/timeouts"),
     ],
     saved_only: &[],
 };
@@ -80,9 +76,8 @@ const MILLION: Table = Table {
     rows: &[
         ("Actors in `renew_until`", "million_actors"),
         ("Leases under `renew_for`", "million_renew_for"),
-        ("Permits under `renew_for`", "million_permits"),
     ],
-    saved_only: &[],
+    saved_only: &["million_permits"],
 };
 
 const PROBES: Table = Table {
@@ -106,12 +101,8 @@ const HELD: Table = Table {
         column("On two threads", &["", "2"], Field::Ratio),
         column("`LeaseTable`", &["_table", "1"], Field::Ratio),
     ],
-    rows: &[
-        ("1,000", "held*_u64_1000_t*/best"),
-        ("100,000", "held*_u64_100000_t*/best"),
-        ("1,000,000", "held*_u64_1000000_t*/best"),
-    ],
-    saved_only: &["held*_u64_10000_t*/best", "held*_u64_10_t*/best"],
+    rows: &[("1,000", "held*_u64_1000_t*/best"), ("1,000,000", "held*_u64_1000000_t*/best")],
+    saved_only: &["held*_u64_100000_t*/best", "held*_u64_10000_t*/best", "held*_u64_10_t*/best"],
 };
 
 const TAIL: Table = Table {
@@ -158,57 +149,50 @@ const GUARDED: Table = Table {
     name: "guarded",
     heading: "Guard against a hang",
     columns: THREADS,
-    rows: &[
-        ("`Lease::run`", "guarded_run*/best"),
-        ("`renew_for`", "guarded_renew_for*/best"),
-        ("The TTL alone", "guarded_plain*/best"),
-    ],
-    saved_only: &["guarded_ends*/best"],
+    rows: &[("`Lease::run`", "guarded_run*/best"), ("The TTL alone", "guarded_plain*/best")],
+    saved_only: &["guarded_renew_for*/best", "guarded_ends*/best"],
 };
 
 const CONTENDED: Table = Table {
     name: "contended",
     heading: "Workloads",
     columns: &[
-        column("`Leases`", &[""], Field::Ratio),
-        column("`KeyedLock`", &["_lock"], Field::Ratio),
+        column("`Leases`, mean", &["mean"], Field::Ratio),
+        column("Worst", &["worst"], Field::Ratio),
+        column("`KeyedLock`, mean", &["mean_lock"], Field::Ratio),
+        column("Worst", &["worst_lock"], Field::Ratio),
     ],
-    rows: &[
-        ("Tasks, geometric mean", "contended_tasks_mean*/best"),
-        ("Tasks, the worst", "contended_tasks_worst*/best"),
-        ("Threads, geometric mean", "contended_threads_mean*/best"),
-        ("Threads, the worst", "contended_threads_worst*/best"),
-    ],
+    rows: &[("Tasks", "contended_tasks_*/best"), ("Threads", "contended_threads_*/best")],
     saved_only: &[],
 };
 
 const QUEUED: Table = Table {
     name: "queued",
-    heading: "Tasks that queue | tokio's",
+    heading: "Tasks that queue",
     columns: &[
         column("No timeout", &[""], Field::Ratio),
         column("Both with a timeout", &["_timeout"], Field::Ratio),
     ],
     rows: &[
-        ("One of four permits | `Semaphore`", "contended_permits*/tokio"),
-        ("`KeyedRwLock`, one writer in five | `RwLock`", "contended_rw_lock*/tokio"),
-        ("`LockedMap` | `Mutex`", "contended_locked_map*/tokio"),
+        ("One of four permits", "contended_permits*/tokio"),
+        ("`KeyedRwLock`, one writer in five", "contended_rw_lock*/tokio"),
+        ("`LockedMap`", "contended_locked_map*/tokio"),
     ],
     saved_only: &[],
 };
 
 const REQUESTS: Table = Table {
     name: "requests",
-    heading: "Request | Baseline",
+    heading: "Request",
     columns: THREADS,
     rows: &[
-        ("`KeyedRwLock::read` | a `DashMap` of `RwLock`s", "requests_read*/dashmap"),
-        ("`KeyedRwLock::write` | the same", "requests_write*/dashmap"),
-        ("`write`, four shared keys | the same", "requests_write_4_keys*/dashmap"),
-        ("`LockedMap`: update | `lockmap`", "values_guard*/lockmap"),
-        ("`LeasedMap`: acquire and update | `lockmap`", "values_update*/lockmap"),
+        ("`KeyedRwLock::read`", "requests_read*/dashmap"),
+        ("`KeyedRwLock::write`, four shared keys", "requests_write_4_keys*/dashmap"),
+        ("`LockedMap`: update", "values_guard*/lockmap"),
+        ("`LeasedMap`: acquire and update", "values_update*/lockmap"),
     ],
     saved_only: &[
+        "requests_write*/dashmap",
         "requests_read_4_keys*/dashmap",
         "values_guard_churn*/lockmap",
         "values_update*/lockable",
@@ -232,12 +216,12 @@ const SESSIONS: Table = Table {
     rows: &[
         ("1,000 integers, heaps", "sessions_int_1k_*_t1/heaps"),
         ("100,000 integers, heaps", "sessions_int_100k_*_t1/heaps"),
-        ("100,000 integers, `moka`", "sessions_int_100k_*_t1/moka"),
         ("100,000 strings, `moka`", "sessions_str_100k_*_t1/moka"),
     ],
     saved_only: &[
         "sessions_int_100k_*_t2/heaps",
         "sessions_int_1k_*_t1/moka",
+        "sessions_int_100k_*_t1/moka",
         "sessions_int_100k_*_t2/moka",
         "sessions_str_100k_*_t1/heaps",
     ],
@@ -267,12 +251,12 @@ const TABLE: Table = Table {
     name: "table",
     heading: "Keys",
     columns: THREADS,
-    rows: &[
-        ("1,000,000 recurring", "grant_release_key1m*/best"),
-        ("One-off", "one_off_u64*/maps"),
-        ("One-off, 30,000 held", "one_off_u64_30000*/maps"),
+    rows: &[("1,000,000 recurring", "grant_release_key1m*/best"), ("One-off", "one_off_u64*/maps")],
+    saved_only: &[
+        "one_off_u64_30000*/maps",
+        "grant_release_key16*/best",
+        "grant_release_key64k*/best",
     ],
-    saved_only: &["grant_release_key16*/best", "grant_release_key64k*/best"],
 };
 
 const POOL: Table = Table {
