@@ -65,7 +65,7 @@ async fn supervise(crawler: Arc<Crawler>, inboxes: HashMap<String, Inbox>) {
 }
 
 async fn shut_down(crawler: &Crawler, grace: Duration) -> Result<(), Error> {
-    drop(crawler.leases.close()); // Prevents restarts, and ends the supervisor.
+    drop(crawler.leases.close()); // Takes effect at once, and prevents restarts.
     crawler.leases.revoke_all(grace).await?;
     crawler.pool.shutdown(grace).await;
     Ok(())
