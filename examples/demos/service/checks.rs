@@ -5,7 +5,8 @@
 use crate::client::{Client, Sent};
 use crate::harness::{LONG, run_checks};
 use crate::provider::{Calls, Provider, ProviderError};
-use crate::{App, Config, Service, shut_down, start};
+use crate::server::{Service, shut_down, start};
+use crate::{App, Config};
 use axum::BoxError;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ type Checked = Result<(), BoxError>;
 
 const SHORT: Duration = Duration::from_millis(200);
 
-/// Nothing expires or times out.
+/// Nothing expires, times out or fills up.
 const PATIENT: Config = Config {
     payment_term: LONG,
     payment_timeout: LONG,
@@ -25,6 +26,9 @@ const PATIENT: Config = Config {
     login_ttl: LONG,
     job_term: LONG,
     grace: LONG,
+    max_responses: 100,
+    max_receipts: 100,
+    max_attempts: 100,
 };
 
 pub(crate) async fn all() -> Checked {

@@ -91,7 +91,16 @@ fn the_web_service_passes_its_checks() {
 
 #[test]
 fn the_manual_quotes_the_web_service_exactly() {
-    let sources = [include_str!("../service/main.rs"), include_str!("../service/tests.rs")];
+    let sources = [
+        include_str!("../service/limits.rs"),
+        include_str!("../service/logins.rs"),
+        include_str!("../service/main.rs"),
+        include_str!("../service/payments.rs"),
+        include_str!("../service/receipts.rs"),
+        include_str!("../service/server.rs"),
+        include_str!("../service/tests.rs"),
+        include_str!("../service/tests/payments.rs"),
+    ];
     let blocks = Vec::from_iter(include_str!("../../../docs/service.md").split("```rust").skip(1));
     assert!(blocks.len() > 6, "each section has code");
     for rest in blocks {

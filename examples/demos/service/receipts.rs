@@ -1,0 +1,31 @@
+//! Background jobs that mail the receipts.
+
+use crate::App;
+use crate::provider::{Provider, ProviderError};
+use axum::BoxError;
+use leasehold::runner::{Job, Permanent, RunError, Running};
+use std::time::Duration;
+
+pub(crate) fn queue_receipt(app: &App, key: &str, text: &str) {
+    if let Err(error) = app.receipts.push(key, text.to_owned()) {
+        eprintln!("no receipt for {key}: {error}");
+    }
+}
+
+async fn send_receipt(mail: Provider, job: Job<String>) -> Result<(), BoxError> {
+    match mail.call(job.key(), job.item()).await {
+        Ok(_) => Ok(()),
+        Err(error @ ProviderError::Unavailable) => Err(error.into()),
+        Err(error @ ProviderError::Rejected) => Err(Permanent::new(error).into()),
+    }
+}
+
+pub(crate) fn start_mailer(app: &App) -> Result<Running, RunError> {
+    let mail = app.mail.clone();
+    app.receipts
+        .runner("mailer", app.config.job_term)
+        .concurrency(8)
+        .backoff(Duration::from_millis(100)..=Duration::from_secs(60))
+        .on_failure(|failure| eprintln!("{failure}"))
+        .spawn_tasks(tokio::spawn, move |job| send_receipt(mail.clone(), job))
+}
