@@ -35,6 +35,9 @@ pub(crate) async fn all() -> Checked {
     run_checks!(
         duplicates_share_one_payment().await,
         a_failed_payment_is_not_stored().await,
+        an_empty_or_long_key_is_rejected().await,
+        a_key_is_rejected_for_another_order().await,
+        a_full_store_rejects_new_payments().await,
         a_slow_handler_and_its_successor_give_one_response().await,
         a_hung_handler_gets_its_successors_response().await,
         a_lone_hung_handler_times_out().await,
@@ -74,6 +77,15 @@ impl Scene {
         let request = self.client.pay(key).await;
         self.bank.next().await.succeed("paid");
         assert_eq!(request.response().await, ok("paid"));
+    }
+
+    /// Requests a payment that must not reach the bank, and returns the status of the response.
+    async fn status_without_charge(&mut self, key: &str, order: &str) -> u16 {
+        let request = self.client.send("POST /pay", key, order).await;
+        tokio::select! {
+            (status, _) = request.response() => status,
+            _ = self.bank.next() => panic!("the bank was called, for a key of {} bytes", key.len()),
+        }
     }
 
     /// Shuts down while it accepts every receipt, and returns their texts.
@@ -122,6 +134,33 @@ async fn a_failed_payment_is_not_stored() -> Checked {
     scene.bank.next().await.fail(ProviderError::Unavailable);
     assert_eq!(request.response().await.0, 502);
     scene.pay("a").await;
+    assert_eq!(scene.finish().await?, ["paid"]);
+    Ok(())
+}
+
+async fn an_empty_or_long_key_is_rejected() -> Checked {
+    let mut scene = Scene::new(PATIENT).await?;
+    for key in [String::new(), " ".to_owned(), "k".repeat(256), "k".repeat(100_000)] {
+        assert_eq!(scene.status_without_charge(&key, "two books").await, 400);
+    }
+    assert!(scene.service.app.responses.is_empty());
+    scene.pay(&"k".repeat(255)).await;
+    Ok(())
+}
+
+async fn a_key_is_rejected_for_another_order() -> Checked {
+    let mut scene = Scene::new(PATIENT).await?;
+    scene.pay("a").await;
+    assert_eq!(scene.status_without_charge("a", "a piano").await, 422);
+    assert_eq!(scene.status_without_charge("a", "two books").await, 200);
+    assert_eq!(scene.finish().await?, ["paid"]);
+    Ok(())
+}
+
+async fn a_full_store_rejects_new_payments() -> Checked {
+    let mut scene = Scene::new(Config { max_responses: 1, ..PATIENT }).await?;
+    scene.pay("a").await;
+    assert_eq!(scene.status_without_charge("b", "two books").await, 503);
     assert_eq!(scene.finish().await?, ["paid"]);
     Ok(())
 }
@@ -200,7 +239,7 @@ async fn a_tenant_is_limited_across_routes_and_streams() -> Checked {
     }
     let mut burst = JoinSet::new();
     for target in ["POST /pay", "POST /echo"].into_iter().cycle().take(30) {
-        burst.spawn(scene.client.send(target, "a", "").await.response());
+        burst.spawn(scene.client.send(target, "a", "two books").await.response());
     }
 
     // Sixteen wait, none runs, and another tenant is not delayed.

@@ -27,6 +27,7 @@ use axum::BoxError;
 use axum::http::{HeaderMap, StatusCode};
 use leasehold::claims::Claims;
 use leasehold::{Flights, Leases, Sessions};
+use payments::Payment;
 use provider::Provider;
 use server::{shut_down, start};
 use std::sync::Arc;
@@ -49,7 +50,7 @@ struct Config {
     job_term: Duration,
     /// How long each step of a shutdown may take.
     grace: Duration,
-    /// How many responses are stored.
+    /// How many payments may be running or stored.
     max_responses: usize,
     /// How many receipts may wait to be sent.
     max_receipts: usize,
@@ -79,7 +80,7 @@ struct Tenant(u64);
 struct App {
     config: Config,
     payments: Flights<String, Result<String, StatusCode>>,
-    responses: Sessions<String, String>,
+    responses: Sessions<String, Payment>,
     tenants: Leases<u64>,
     logins: Sessions<String, Tenant>,
     receipts: Claims<String, String>,

@@ -4,10 +4,14 @@ mod logins;
 mod payments;
 mod receipts;
 
+use crate::payments::pay_once;
 use crate::provider::Provider;
 use crate::{App, Config};
+use axum::http::StatusCode;
 use leasehold::claims::Claims;
 use leasehold::{Flights, Leases, Sessions};
+use std::sync::Arc;
+use tokio::task::JoinHandle;
 
 fn app_on_tokio(config: Config, bank: Provider, mail: Provider) -> App {
     App {
@@ -22,4 +26,13 @@ fn app_on_tokio(config: Config, bank: Provider, mail: Provider) -> App {
         bank,
         mail,
     }
+}
+
+fn spawn_payment(
+    app: &Arc<App>,
+    key: &'static str,
+    order: &'static str,
+) -> JoinHandle<Result<String, StatusCode>> {
+    let app = app.clone();
+    tokio::spawn(async move { pay_once(&app, key, order).await })
 }

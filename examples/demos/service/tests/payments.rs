@@ -1,8 +1,11 @@
-use super::app_on_tokio;
-use crate::Config;
+//! Duplicates, takeovers, and room in the store of responses.
+
+use super::{app_on_tokio, spawn_payment};
 use crate::payments::pay_once;
-use crate::provider::Provider;
+use crate::provider::{Calls, Provider, ProviderError};
+use crate::{App, Config, DAY};
 use axum::http::StatusCode;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -50,4 +53,112 @@ async fn only_the_timeout_ends_a_lone_hung_payment() {
     let start = Instant::now();
     assert_eq!(pay_once(&app, "7/a", "tea").await, Err(StatusCode::GATEWAY_TIMEOUT));
     assert_eq!(start.elapsed().as_secs(), 20);
+}
+
+/// Returns an app that has room for one response, and the calls of its bank.
+fn app_with_room_for_one() -> (Arc<App>, Calls) {
+    let config = Config { max_responses: 1, ..Config::default() };
+    let (bank, calls) = Provider::scripted();
+    (Arc::new(app_on_tokio(config, bank, Provider::printing("mail"))), calls)
+}
+
+async fn assert_is_paid(app: &Arc<App>, bank: &mut Calls, key: &'static str, order: &'static str) {
+    let payment = spawn_payment(app, key, order);
+    bank.next().await.succeed("paid");
+    assert_eq!(payment.await.unwrap().as_deref(), Ok("paid"));
+}
+
+async fn assert_is_full(app: &App, bank: &Calls) {
+    let response = pay_once(app, "7/other", "tea").await;
+    assert!(bank.is_empty(), "the bank was called without room for its response");
+    assert_eq!(response, Err(StatusCode::SERVICE_UNAVAILABLE));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_store_rejects_a_payment_before_the_charge() {
+    let (app, mut bank) = app_with_room_for_one();
+    assert_is_paid(&app, &mut bank, "7/a", "tea").await;
+    for _ in 0..3 {
+        assert_is_full(&app, &bank).await;
+    }
+
+    // The stored response is still replayed, until it expires.
+    sleep(DAY * 3 / 4).await;
+    assert_eq!(pay_once(&app, "7/a", "tea").await.as_deref(), Ok("paid"));
+    sleep(DAY * 5 / 4).await;
+    assert_is_paid(&app, &mut bank, "7/b", "tea").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_payment_keeps_its_room_while_any_duplicate_runs() {
+    let (app, mut bank) = app_with_room_for_one();
+    let first = spawn_payment(&app, "7/a", "tea");
+    let first_call = bank.next().await;
+    assert_is_full(&app, &bank).await;
+
+    // A duplicate takes over, and then the first client leaves.
+    let duplicate = spawn_payment(&app, "7/a", "tea");
+    let second_call = bank.next().await;
+    first.abort();
+    first_call.cancelled().await;
+    assert_is_full(&app, &bank).await;
+
+    second_call.succeed("paid");
+    assert_eq!(duplicate.await.unwrap().as_deref(), Ok("paid"));
+    assert_is_full(&app, &bank).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_payment_that_ends_without_a_response_frees_its_room() {
+    let (app, mut bank) = app_with_room_for_one();
+
+    let failed = [spawn_payment(&app, "7/a", "tea"), spawn_payment(&app, "7/a", "tea")];
+    bank.next().await.fail(ProviderError::Unavailable);
+    for duplicate in failed {
+        assert_eq!(duplicate.await.unwrap(), Err(StatusCode::BAD_GATEWAY));
+    }
+    assert!(app.responses.is_empty());
+
+    let timed_out = spawn_payment(&app, "7/b", "tea");
+    bank.next().await.cancelled().await;
+    assert_eq!(timed_out.await.unwrap(), Err(StatusCode::GATEWAY_TIMEOUT));
+    assert!(app.responses.is_empty());
+
+    let cancelled = spawn_payment(&app, "7/c", "tea");
+    let _call = bank.next().await;
+    cancelled.abort();
+    assert!(cancelled.await.unwrap_err().is_cancelled());
+    assert!(app.responses.is_empty());
+
+    let panicked = spawn_payment(&app, "7/d", "tea");
+    drop(bank.next().await);
+    assert!(panicked.await.unwrap_err().is_panic());
+    assert!(app.responses.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_successor_that_fails_returns_the_stored_response() {
+    let (app, mut bank) = app_with_room_for_one();
+    let slow = spawn_payment(&app, "7/a", "tea");
+    let slow_call = bank.next().await;
+    let duplicate = spawn_payment(&app, "7/a", "tea");
+    let successors_call = bank.next().await;
+
+    slow_call.succeed("paid");
+    assert_eq!(slow.await.unwrap().as_deref(), Ok("paid"));
+    successors_call.fail(ProviderError::Unavailable);
+    assert_eq!(duplicate.await.unwrap().as_deref(), Ok("paid"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_is_bound_to_its_order_while_the_payment_runs() {
+    let (app, mut bank) = app_with_room_for_one();
+    let tea = spawn_payment(&app, "7/a", "tea");
+    let call = bank.next().await;
+    let coffee = spawn_payment(&app, "7/a", "coffee");
+    sleep(Duration::from_secs(1)).await;
+
+    call.succeed("paid");
+    assert_eq!(tea.await.unwrap().as_deref(), Ok("paid"));
+    assert_eq!(coffee.await.unwrap(), Err(StatusCode::UNPROCESSABLE_ENTITY));
 }
