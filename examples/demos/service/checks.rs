@@ -8,6 +8,7 @@ use crate::provider::{Calls, Provider, ProviderError};
 use crate::server::{Service, shut_down, start};
 use crate::{App, Config};
 use axum::BoxError;
+use leasehold::claims::Unfinished;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -46,6 +47,7 @@ pub(crate) async fn all() -> Checked {
         a_hung_handler_loses_its_permit().await,
         a_login_expires().await,
         a_receipt_is_retried_until_it_is_rejected().await,
+        a_receipt_is_buried_after_its_last_attempt().await,
         a_hung_job_is_cancelled_and_retried().await,
         shutdown_finishes_requests_and_then_their_jobs().await,
         shutdown_gives_up_on_hung_requests_and_jobs().await,
@@ -108,6 +110,16 @@ impl Scene {
 
 fn ok(body: &str) -> (u16, String) {
     (200, body.to_owned())
+}
+
+/// Returns the key of each receipt's payment, and how often the receipt has failed.
+fn payments_and_attempts(unsent: &[Unfinished<String, String>]) -> Vec<(&str, u32)> {
+    let mut receipts = Vec::new();
+    for job in unsent {
+        let (payment, _uuid) = job.key.rsplit_once('/').expect("a receipt's key has a suffix");
+        receipts.push((payment, job.attempts));
+    }
+    receipts
 }
 
 async fn duplicates_share_one_payment() -> Checked {
@@ -290,7 +302,16 @@ async fn a_receipt_is_retried_until_it_is_rejected() -> Checked {
     assert!(metrics.contains("leasehold_queue_retries_total{queue=\"receipts\"} 2"), "{metrics}");
     third.fail(ProviderError::Rejected);
     let unsent = shut_down(scene.service).await?;
-    assert_eq!(Vec::from_iter(unsent.iter().map(|job| (&*job.key, job.attempts))), [("7/a", 3)]);
+    assert_eq!(payments_and_attempts(&unsent), [("7/a", 3)]);
+    Ok(())
+}
+
+async fn a_receipt_is_buried_after_its_last_attempt() -> Checked {
+    let mut scene = Scene::new(Config { max_attempts: 1, ..PATIENT }).await?;
+    scene.pay("a").await;
+    scene.mail.next().await.fail(ProviderError::Unavailable);
+    let unsent = shut_down(scene.service).await?;
+    assert_eq!(payments_and_attempts(&unsent), [("7/a", 1)]);
     Ok(())
 }
 
@@ -327,7 +348,7 @@ async fn shutdown_gives_up_on_hung_requests_and_jobs() -> Checked {
     let hung_payment = scene.bank.next().await;
 
     let unsent = shut_down(scene.service).await?;
-    assert_eq!(Vec::from_iter(unsent.iter().map(|job| (&*job.key, job.attempts))), [("7/a", 0)]);
+    assert_eq!(payments_and_attempts(&unsent), [("7/a", 0)]);
     assert_eq!(request.response().await.0, 504);
     hung_payment.cancelled().await;
     hung_job.cancelled().await;

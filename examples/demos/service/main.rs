@@ -52,9 +52,9 @@ struct Config {
     grace: Duration,
     /// How many payments may be running or stored.
     max_responses: usize,
-    /// How many receipts may wait to be sent.
+    /// With this many unsent receipts, new payments are rejected.
     max_receipts: usize,
-    /// How often a receipt is tried.
+    /// How often a receipt is tried. Retries slow down to one in 40 to 60 s, so 2,500 outlast a day.
     max_attempts: u32,
 }
 
@@ -69,7 +69,7 @@ impl Default for Config {
             grace: Duration::from_secs(5),
             max_responses: 1_000_000,
             max_receipts: 100_000,
-            max_attempts: 10,
+            max_attempts: 2_500,
         }
     }
 }
@@ -96,9 +96,7 @@ impl App {
             responses: Sessions::builder().max_capacity(config.max_responses).build(),
             tenants: Leases::default(),
             logins: Sessions::builder().max_capacity(100_000).build(),
-            receipts: Claims::new()
-                .max_attempts(config.max_attempts)
-                .max_capacity(config.max_receipts),
+            receipts: Claims::new().max_attempts(config.max_attempts),
             bank,
             mail,
         }

@@ -1,6 +1,6 @@
 //! Idempotency keys: all duplicates of a payment get one response.
 
-use crate::receipts::queue_receipt;
+use crate::receipts::{is_backlog_full, queue_receipt};
 use crate::{App, DAY, Tenant, header};
 use axum::extract::{Extension, State};
 use axum::http::{HeaderMap, StatusCode};
@@ -66,6 +66,9 @@ pub(crate) async fn pay_once(app: &App, key: &str, order: &str) -> Result<String
 fn reserve<'a>(app: &'a App, key: &'a str, order: &str) -> Result<Reservation<'a>, StatusCode> {
     let order = hash(order);
     let reserved = app.responses.upsert(key, DAY, |slot| {
+        if slot.is_none() && is_backlog_full(app) {
+            return Err(StatusCode::SERVICE_UNAVAILABLE);
+        }
         let payment = slot.get_or_insert(Payment { order, response: None, requests: 0 });
         if payment.order != order {
             return Err(StatusCode::UNPROCESSABLE_ENTITY);

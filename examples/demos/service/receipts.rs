@@ -5,10 +5,20 @@ use crate::provider::{Provider, ProviderError};
 use axum::BoxError;
 use leasehold::runner::{Job, Permanent, RunError, Running};
 use std::time::Duration;
+use uuid::Uuid;
+
+/// Returns whether new payments must be rejected. Those that have started still queue their receipts, so the backlog can
+/// exceed its limit by their number.
+pub(crate) fn is_backlog_full(app: &App) -> bool {
+    let jobs = app.receipts.stats();
+    jobs.ready + jobs.claimed + jobs.delayed >= app.config.max_receipts
+}
 
 pub(crate) fn queue_receipt(app: &App, key: &str, text: &str) {
-    if let Err(error) = app.receipts.push(key, text.to_owned()) {
-        eprintln!("no receipt for {key}: {error}");
+    // A dead letter keeps its key, which a later payment may reuse.
+    let key = format!("{key}/{}", Uuid::new_v4());
+    if let Err(error) = app.receipts.push(&key, text.to_owned()) {
+        eprintln!("no receipt for {key}: {error}"); // The queue is closed.
     }
 }
 

@@ -20,9 +20,7 @@ fn app_on_tokio(config: Config, bank: Provider, mail: Provider) -> App {
         responses: Sessions::builder().max_capacity(config.max_responses).tokio_clock().build(),
         tenants: Leases::on_tokio(),
         logins: Sessions::on_tokio(),
-        receipts: Claims::from(Leases::on_tokio())
-            .max_attempts(config.max_attempts)
-            .max_capacity(config.max_receipts),
+        receipts: Claims::from(Leases::on_tokio()).max_attempts(config.max_attempts),
         bank,
         mail,
     }
