@@ -45,12 +45,15 @@ pub(crate) async fn all() -> Checked {
         a_disconnect_frees_the_key_and_the_permit().await,
         a_tenant_is_limited_across_routes_and_streams().await,
         a_hung_handler_loses_its_permit().await,
+        a_silent_stream_loses_its_connection().await,
+        a_limited_response_keeps_its_length().await,
         a_login_expires().await,
         a_receipt_is_retried_until_it_is_rejected().await,
         a_receipt_is_buried_after_its_last_attempt().await,
         a_hung_job_is_cancelled_and_retried().await,
         shutdown_finishes_requests_and_then_their_jobs().await,
         shutdown_gives_up_on_hung_requests_and_jobs().await,
+        shutdown_ends_a_silent_stream().await,
     );
     Ok(())
 }
@@ -282,6 +285,25 @@ async fn a_hung_handler_loses_its_permit() -> Checked {
     Ok(())
 }
 
+async fn a_silent_stream_loses_its_connection() -> Checked {
+    let scene = Scene::new(Config { request_term: SHORT, ..PATIENT }).await?;
+    // The request's body never arrives, so the echo has nothing to send.
+    scene.client.send_head("POST /echo", "", 1).await.closed().await;
+    Ok(())
+}
+
+async fn a_limited_response_keeps_its_length() -> Checked {
+    let mut scene = Scene::new(PATIENT).await?;
+    scene.pay("a").await;
+    for target in ["POST /pay", "POST /echo"] {
+        let (head, body) = scene.client.send(target, "a", "two books").await.head_and_body().await;
+        let length = format!("content-length: {}", body.len());
+        assert!(head.lines().any(|line| line == length), "{target} has no length:\n{head}");
+    }
+    assert_eq!(scene.finish().await?, ["paid"]);
+    Ok(())
+}
+
 async fn a_login_expires() -> Checked {
     let scene = Scene::new(Config { login_ttl: SHORT, ..PATIENT }).await?;
     while !scene.service.app.logins.is_empty() {
@@ -352,5 +374,13 @@ async fn shutdown_gives_up_on_hung_requests_and_jobs() -> Checked {
     assert_eq!(request.response().await.0, 504);
     hung_payment.cancelled().await;
     hung_job.cancelled().await;
+    Ok(())
+}
+
+async fn shutdown_ends_a_silent_stream() -> Checked {
+    let scene = Scene::new(Config { grace: SHORT, ..PATIENT }).await?;
+    let stream = start_stream(&scene.client).await;
+    shut_down(scene.service).await?;
+    stream.closed().await;
     Ok(())
 }

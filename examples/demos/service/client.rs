@@ -51,11 +51,22 @@ impl Sent {
     }
 
     /// Returns the status and the body of the response.
-    pub(crate) async fn response(mut self) -> (u16, String) {
+    pub(crate) async fn response(self) -> (u16, String) {
+        let (head, body) = self.head_and_body().await;
+        let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
+        (status.expect("a response has a status"), body)
+    }
+
+    /// Reads until the server closes the connection.
+    pub(crate) async fn head_and_body(mut self) -> (String, String) {
         let mut text = String::new();
         self.0.read_to_string(&mut text).await.expect("the connection is open");
         let (head, body) = text.split_once("\r\n\r\n").expect("a response has a head");
-        let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
-        (status.expect("a response has a status"), body.to_owned())
+        (head.to_owned(), body.to_owned())
+    }
+
+    /// Waits until the server closes or resets the connection.
+    pub(crate) async fn closed(mut self) {
+        _ = self.0.read_to_end(&mut Vec::new()).await;
     }
 }

@@ -2,14 +2,25 @@
 
 use crate::{App, Tenant};
 use axum::BoxError;
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::extract::{Extension, Request, State};
-use axum::http::StatusCode;
+use axum::http::{StatusCode, header::CONTENT_LENGTH};
 use axum::middleware::Next;
 use axum::response::Response;
-use futures_util::StreamExt;
+use futures_util::stream::try_unfold;
+use http_body_util::{BodyExt, StreamBody};
 use leasehold::AcquireError;
+use leasehold::permits::Permit;
 use std::sync::Arc;
+
+async fn admit(app: &App, tenant: u64) -> Result<Permit<u64>, StatusCode> {
+    let holder = app.tenants.holder("http", app.config.request_term);
+    match holder.permit(tenant, 4).max_waiters(16).await {
+        Ok(permit) => Ok(permit),
+        Err(AcquireError::QueueFull) => Err(StatusCode::TOO_MANY_REQUESTS),
+        Err(_) => Err(StatusCode::SERVICE_UNAVAILABLE), // The service is shutting down.
+    }
+}
 
 pub(crate) async fn limit_tenant(
     State(app): State<Arc<App>>,
@@ -17,19 +28,35 @@ pub(crate) async fn limit_tenant(
     request: Request,
     next: Next,
 ) -> Result<Response, StatusCode> {
-    let holder = app.tenants.holder("http", app.config.request_term);
-    let mut permit = match holder.permit(tenant, 4).max_waiters(16).await {
-        Ok(permit) => permit,
-        Err(AcquireError::QueueFull) => return Err(StatusCode::TOO_MANY_REQUESTS),
-        Err(_) => return Err(StatusCode::SERVICE_UNAVAILABLE), // The service is shutting down.
-    };
+    let mut permit = admit(&app, tenant).await?;
     let response = permit.run(async |_| next.run(request).await).await;
-    let (head, body) = response.map_err(|_| StatusCode::GATEWAY_TIMEOUT)?.into_parts();
+    response.map_err(|_| StatusCode::GATEWAY_TIMEOUT)
+}
 
-    // The body owns the permit, as it may still be streaming after the handler has returned.
-    let chunks = body.into_data_stream().map(move |chunk| {
-        permit.renew()?;
-        Ok::<_, BoxError>(chunk?)
+/// Like [`limit_tenant`], but holds the permit until the response's body has ended.
+pub(crate) async fn limit_stream(
+    State(app): State<Arc<App>>,
+    Extension(Tenant(tenant)): Extension<Tenant>,
+    request: Request,
+    next: Next,
+) -> Result<Response, StatusCode> {
+    let mut permit = admit(&app, tenant).await?;
+    let response = permit.run(async |_| next.run(request).await).await;
+    let response = response.map_err(|_| StatusCode::GATEWAY_TIMEOUT)?;
+    Ok(attach_permit(response, permit))
+}
+
+fn attach_permit(response: Response, permit: Permit<u64>) -> Response {
+    let (mut head, body) = response.into_parts();
+    // The new body does not know its length.
+    if let Some(length) = body.size_hint().exact() {
+        head.headers.entry(CONTENT_LENGTH).or_insert(length.into());
+    }
+    let frames = try_unfold((permit, body), async |(mut permit, mut body)| {
+        permit.renew()?; // A term to produce the frame.
+        let frame = permit.run(async |_| body.frame().await).await?.transpose()?;
+        permit.renew()?; // A term to send it.
+        Ok::<_, BoxError>(frame.map(|frame| (frame, (permit, body))))
     });
-    Ok(Response::from_parts(head, Body::from_stream(chunks)))
+    Response::from_parts(head, Body::new(StreamBody::new(frames)))
 }

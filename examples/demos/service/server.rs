@@ -1,7 +1,7 @@
 //! The routes, and how the service starts and stops.
 
 use crate::App;
-use crate::limits::limit_tenant;
+use crate::limits::{limit_stream, limit_tenant};
 use crate::logins::{authenticate, log_in};
 use crate::payments::pay;
 use crate::receipts::start_mailer;
@@ -28,11 +28,11 @@ async fn metrics(State(app): State<Arc<App>>) -> impl IntoResponse {
 }
 
 pub(crate) fn routes(app: Arc<App>) -> Router {
+    let echo = post(async |body: Body| body); // Streams its body back.
     Router::new()
-        .route("/pay", post(pay))
-        .route("/echo", post(async |body: Body| body)) // Streams its body back.
-        .route_layer(from_fn_with_state(app.clone(), limit_tenant))
-        .route_layer(from_fn_with_state(app.clone(), authenticate)) // The last layer runs first.
+        .route("/pay", post(pay).route_layer(from_fn_with_state(app.clone(), limit_tenant)))
+        .route("/echo", echo.route_layer(from_fn_with_state(app.clone(), limit_stream)))
+        .route_layer(from_fn_with_state(app.clone(), authenticate)) // Runs before the limits.
         .route("/login", post(log_in))
         .route("/metrics", get(metrics))
         .with_state(app)
@@ -64,7 +64,7 @@ pub(crate) async fn shut_down(
     _ = stop.send(());
     if timeout(grace, &mut server).await.is_err() {
         drop(app.tenants.close()); // Fails the requests that wait for a permit.
-        app.tenants.revoke_all(Duration::ZERO).await?; // Cancels the running handlers.
+        app.tenants.revoke_all(Duration::ZERO).await?; // Cancels handlers and streams.
         _ = timeout(grace, server).await; // Lets their error responses go out.
     }
 
