@@ -25,6 +25,7 @@ const PATIENT: Config = Config {
     payment_timeout: LONG,
     request_term: LONG,
     login_ttl: LONG,
+    login_lifetime: LONG,
     job_term: LONG,
     grace: LONG,
     max_responses: 100,
@@ -160,6 +161,7 @@ async fn an_empty_or_long_key_is_rejected() -> Checked {
     }
     assert!(scene.service.app.responses.is_empty());
     scene.pay(&"k".repeat(255)).await;
+    assert_eq!(scene.finish().await?, ["paid"]);
     Ok(())
 }
 

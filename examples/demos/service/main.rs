@@ -27,6 +27,7 @@ use axum::BoxError;
 use axum::http::{HeaderMap, StatusCode};
 use leasehold::claims::Claims;
 use leasehold::{Flights, Leases, Sessions};
+use logins::Login;
 use payments::Payment;
 use provider::Provider;
 use server::{shut_down, start};
@@ -46,7 +47,10 @@ struct Config {
     payment_timeout: Duration,
     /// After this, a request that makes no progress is cancelled, and loses its permit.
     request_term: Duration,
+    /// After this, an idle login expires.
     login_ttl: Duration,
+    /// After this, a login expires even if it is in use.
+    login_lifetime: Duration,
     job_term: Duration,
     /// How long each step of a shutdown may take.
     grace: Duration,
@@ -65,6 +69,7 @@ impl Default for Config {
             payment_timeout: Duration::from_secs(20),
             request_term: Duration::from_secs(30),
             login_ttl: Duration::from_secs(1800),
+            login_lifetime: DAY,
             job_term: Duration::from_secs(30),
             grace: Duration::from_secs(5),
             max_responses: 1_000_000,
@@ -82,7 +87,7 @@ struct App {
     payments: Flights<String, Result<String, StatusCode>>,
     responses: Sessions<String, Payment>,
     tenants: Leases<u64>,
-    logins: Sessions<String, Tenant>,
+    logins: Sessions<String, Login>,
     receipts: Claims<String, String>,
     bank: Provider,
     mail: Provider,
