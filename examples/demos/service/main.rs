@@ -1,7 +1,7 @@
 //! A payment service on axum, with idempotency keys, a concurrency limit per tenant, logins that expire, background jobs
 //! and a graceful shutdown. `docs/service.md` explains it.
 //!
-//! `cargo run -p demos --bin service` runs its checks over loopback. To try it yourself, until ctrl-c:
+//! `cargo run -p demos --bin service` runs its checks over loopback. To try it yourself, until Ctrl-C:
 //!
 //! ```sh
 //! cargo run -p demos --bin service -- serve 127.0.0.1:8080
@@ -20,6 +20,7 @@ mod payments;
 mod provider;
 mod receipts;
 mod server;
+mod signal;
 #[cfg(test)]
 mod tests;
 
@@ -31,10 +32,10 @@ use logins::Login;
 use payments::Payment;
 use provider::Provider;
 use server::{shut_down, start};
+use signal::stop_signal;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
-use tokio::signal::ctrl_c;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -115,12 +116,12 @@ fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 async fn serve(address: &str) -> Result<(), BoxError> {
     let app = App::new(Config::default(), Provider::printing("bank"), Provider::printing("mail"));
     let listener = TcpListener::bind(address).await?;
+    // Install the handlers first: whoever reads the address may send a signal at once.
+    let stopped = stop_signal()?;
     println!("listening on http://{}", listener.local_addr()?);
-    let app = Arc::new(app);
-    // `ctrl_c` is polled first, so its handler is installed before any request is served.
-    let (interrupted, service) = tokio::join!(ctrl_c(), async { start(app, listener) });
-    interrupted?;
-    println!("{} receipts are unsent", shut_down(service?).await?.len());
+    let service = start(Arc::new(app), listener)?;
+    stopped.await;
+    println!("{} receipts are unsent", shut_down(service).await?.len());
     Ok(())
 }
 

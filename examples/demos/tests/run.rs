@@ -142,19 +142,37 @@ impl Drop for Service {
     }
 }
 
-#[test]
+/// Sends a signal to the web service, and checks that it shuts down.
 #[cfg(unix)]
-fn the_service_serves_until_ctrl_c() {
-    let (mut service, mut printed, address) =
-        Service::start(Command::new(env!("CARGO_BIN_EXE_service")).arg("serve"));
-    assert_eq!(request(&address, "POST /login", "7").0, 200);
-
-    let interrupted =
-        Command::new("kill").args(["-INT", &service.0.id().to_string()]).status().unwrap();
-    assert!(interrupted.success() && service.0.wait().unwrap().success());
+fn assert_shuts_down(signal: &str, mut service: Service, mut printed: BufReader<ChildStdout>) {
+    let pid = service.0.id().to_string();
+    assert!(Command::new("kill").args([signal, &pid]).status().unwrap().success());
+    let status = service.0.wait().unwrap();
+    assert!(status.success(), "{status}");
     let mut rest = String::new();
     printed.read_to_string(&mut rest).unwrap();
     assert_eq!(rest, "0 receipts are unsent\n");
+}
+
+#[test]
+#[cfg(unix)]
+fn the_service_serves_until_ctrl_c_or_sigterm() {
+    for signal in ["-INT", "-TERM"] {
+        let (service, printed, address) =
+            Service::start(Command::new(env!("CARGO_BIN_EXE_service")).arg("serve"));
+        assert_eq!(request(&address, "POST /login", "7").0, 200);
+        assert_shuts_down(signal, service, printed);
+    }
+}
+
+#[test]
+#[cfg(unix)]
+fn the_service_handles_signals_as_soon_as_it_listens() {
+    for signal in ["-INT", "-TERM"] {
+        let (service, printed, _) =
+            Service::start(Command::new(env!("CARGO_BIN_EXE_service")).arg("serve"));
+        assert_shuts_down(signal, service, printed);
+    }
 }
 
 #[test]
