@@ -5,6 +5,7 @@ use crate::provider::{Provider, ProviderError};
 use axum::BoxError;
 use leasehold::runner::{Job, Permanent, RunError, Running};
 use std::time::Duration;
+use tracing::{Instrument, info_span};
 use uuid::Uuid;
 
 /// Returns whether new payments must be rejected. Those that have started still queue their receipts, so the backlog can
@@ -37,5 +38,8 @@ pub(crate) fn start_mailer(app: &App) -> Result<Running, RunError> {
         .concurrency(8)
         .backoff(Duration::from_millis(100)..=Duration::from_secs(60))
         .on_failure(|failure| eprintln!("{failure}"))
-        .spawn_tasks(tokio::spawn, move |job| send_receipt(mail.clone(), job))
+        .spawn_tasks(tokio::spawn, move |job| {
+            let span = info_span!("receipt", key = job.key());
+            send_receipt(mail.clone(), job).instrument(span)
+        })
 }
