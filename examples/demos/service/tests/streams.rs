@@ -3,12 +3,13 @@
 use super::app_on_tokio;
 use crate::limits::limit_stream;
 use crate::provider::Provider;
-use crate::{App, Config, Tenant};
+use crate::{App, Config, DAY, Tenant};
 use axum::Router;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::{Extension, Request};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::middleware::from_fn_with_state;
+use axum::response::Response;
 use axum::routing::get;
 use http_body_util::BodyExt;
 use http_body_util::channel::{Channel, Sender};
@@ -29,8 +30,8 @@ fn app() -> Arc<App> {
     ))
 }
 
-/// Calls a handler under the limit, which takes `delay` to respond. Returns both ends of the response's body.
-async fn open(app: Arc<App>, delay: Duration) -> (Sender<Bytes>, Body) {
+/// Calls a handler under the limit, which returns `body` after `delay`.
+async fn call(app: Arc<App>, delay: Duration, body: Body) -> Response {
     let echo = async move |body: Body| {
         sleep(delay).await;
         body
@@ -39,10 +40,21 @@ async fn open(app: Arc<App>, delay: Duration) -> (Sender<Bytes>, Body) {
         .route("/", get(echo))
         .route_layer(from_fn_with_state(app, limit_stream))
         .route_layer(Extension(Tenant(7)));
+    router.oneshot(Request::new(body)).await.unwrap()
+}
+
+/// Starts a stream, and returns both ends of its body.
+async fn open(app: Arc<App>, delay: Duration) -> (Sender<Bytes>, Body) {
     let (sender, body) = Channel::<Bytes>::new(1);
-    let response = router.oneshot(Request::new(body)).await.unwrap();
+    let response = call(app, delay, Body::new(body)).await;
     assert_eq!(response.status(), StatusCode::OK);
     (sender, response.into_body())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handler_that_hangs_before_its_stream_is_cancelled() {
+    let response = call(app(), DAY, Body::empty()).await;
+    assert_eq!(response.status(), StatusCode::GATEWAY_TIMEOUT);
 }
 
 #[tokio::test(start_paused = true)]
