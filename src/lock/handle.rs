@@ -137,6 +137,27 @@ macro_rules! settings {
 
         /// Makes reports and awaited timeouts use the clock and the sweeps of `leases`, for
         /// [tests](crate::docs::lock#testing). The lock shares no keys with them.
+        ///
+        /// # Example
+        ///
+        /// ```
+        /// use leasehold::{KeyedLock, Leases, clock::ManualClock};
+        /// use std::{sync::mpsc, time::Duration};
+        ///
+        /// let clock = ManualClock::new();
+        /// let time = Leases::<u64>::builder().clock(clock.clone()).sweep_by_hand().build();
+        /// let limit = Duration::from_secs(10);
+        /// let (sender, stuck) = mpsc::channel();
+        /// let lock = KeyedLock::<u64>::new().warn_after(limit).clock_of(&time);
+        /// let lock = lock.on_report_with(move |report| _ = sender.send(report.key));
+        ///
+        /// let _guard = lock.lock(42).wait();
+        /// for _ in 0..2 {
+        ///     clock.advance(limit);
+        ///     time.sweep();
+        /// }
+        /// assert_eq!(stuck.try_recv(), Ok(42));
+        /// ```
         #[must_use]
         pub fn clock_of<Q: Key>(mut self, leases: &Leases<Q>) -> Self {
             self.0.change().time = Time::of(leases.timebase().clone());
