@@ -98,8 +98,6 @@ fn the_manual_quotes_the_web_service_exactly() {
         include_str!("../service/payments.rs"),
         include_str!("../service/receipts.rs"),
         include_str!("../service/server.rs"),
-        include_str!("../service/tests.rs"),
-        include_str!("../service/tests/payments.rs"),
     ];
     let blocks = Vec::from_iter(include_str!("../../../docs/service.md").split("```rust").skip(1));
     assert!(blocks.len() > 6, "each section has code");
