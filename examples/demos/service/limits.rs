@@ -47,6 +47,9 @@ pub(crate) async fn limit_stream(
 }
 
 fn attach_permit(response: Response, permit: Permit<u64>) -> Response {
+    if response.body().is_end_stream() {
+        return response;
+    }
     let (mut head, body) = response.into_parts();
     // The new body does not know its length.
     if let Some(length) = body.size_hint().exact() {

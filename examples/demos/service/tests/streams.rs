@@ -5,7 +5,7 @@ use crate::limits::limit_stream;
 use crate::provider::Provider;
 use crate::{App, Config, DAY, Tenant};
 use axum::Router;
-use axum::body::{Body, Bytes, to_bytes};
+use axum::body::{Body, Bytes, HttpBody, to_bytes};
 use axum::extract::{Extension, Request};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::middleware::from_fn_with_state;
@@ -127,4 +127,20 @@ async fn a_stream_keeps_its_trailers() {
 
     assert_eq!(body.collect().await.unwrap().trailers(), Some(&trailers));
     assert_eq!(app.tenants.stats().held, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_response_without_a_body_gains_no_length() {
+    for status in [StatusCode::NO_CONTENT, StatusCode::NOT_MODIFIED] {
+        let bare = Router::new().route("/", get(async move || status));
+        let limited = bare
+            .clone()
+            .route_layer(from_fn_with_state(app(), limit_stream))
+            .route_layer(Extension(Tenant(7)));
+        let expected = bare.oneshot(Request::new(Body::empty())).await.unwrap();
+        let response = limited.oneshot(Request::new(Body::empty())).await.unwrap();
+        assert_eq!(response.headers(), expected.headers(), "{status}");
+        // A server omits the length only if it knows that the body has ended.
+        assert!(response.body().is_end_stream(), "{status}");
+    }
 }
