@@ -91,8 +91,14 @@ impl Crawler {
     /// Returns the actor's reply, or `None` if it stopped without one.
     async fn visit(&self, host: &str, page: Page) -> Option<Result<usize, PoolError>> {
         let (reply, response) = oneshot::channel();
-        self.senders[host].send(Visit { page, reply }).await.ok()?;
-        response.await.ok()
+        let sender = &self.senders[host];
+        sender.send(Visit { page, reply }).await.ok()?;
+        tokio::select! {
+            biased;
+            response = response => response.ok(),
+            // A send that races with the drop of the inbox succeeds, and nobody reads its message.
+            () = sender.closed() => None,
+        }
     }
 }
 
