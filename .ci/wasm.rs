@@ -31,9 +31,12 @@ extern "C" fn keyed_locks_work() {
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn requests_for_leases_fail() {
+extern "C" fn leases_need_manual_sweeps() {
     // The default clock would call JavaScript.
-    let leases = Leases::<u64>::builder().clock(ManualClock::new()).build();
-    let holder = leases.holder("worker", Duration::from_secs(30));
-    assert!(holder.acquire(7).wait().is_err());
+    let builder = || Leases::<u64>::builder().clock(ManualClock::new());
+    let grants = |leases: Leases<u64>| {
+        leases.holder("worker", Duration::from_secs(30)).acquire(7).wait().is_ok()
+    };
+    assert!(!grants(builder().build()));
+    assert!(grants(builder().sweep_by_hand().build()));
 }
