@@ -251,12 +251,12 @@ const TABLE: Table = Table {
     name: "table",
     heading: "Keys",
     columns: THREADS,
-    rows: &[("1,000,000 recurring", "grant_release_key1m*/best"), ("One-off", "one_off_u64*/maps")],
-    saved_only: &[
-        "one_off_u64_30000*/maps",
-        "grant_release_key16*/best",
-        "grant_release_key64k*/best",
+    rows: &[
+        ("1,000,000 recurring", "grant_release_key1m*/best"),
+        ("One-off", "one_off_u64*/maps"),
+        ("One-off, 30,000 held", "one_off_u64_30000*/maps"),
     ],
+    saved_only: &["grant_release_key16*/best", "grant_release_key64k*/best"],
 };
 
 const POOL: Table = Table {
