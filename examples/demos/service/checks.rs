@@ -23,6 +23,7 @@ const SHORT: Duration = Duration::from_millis(200);
 const PATIENT: Config = Config {
     payment_term: LONG,
     payment_timeout: LONG,
+    queue_timeout: LONG,
     request_term: LONG,
     login_ttl: LONG,
     login_lifetime: LONG,

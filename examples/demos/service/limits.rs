@@ -15,10 +15,10 @@ use std::sync::Arc;
 
 async fn admit(app: &App, tenant: u64) -> Result<Permit<u64>, StatusCode> {
     let holder = app.tenants.holder("http", app.config.request_term);
-    match holder.permit(tenant, 4).max_waiters(16).await {
+    match holder.permit(tenant, 4).max_waiters(16).timeout(app.config.queue_timeout).await {
         Ok(permit) => Ok(permit),
         Err(AcquireError::QueueFull) => Err(StatusCode::TOO_MANY_REQUESTS),
-        Err(_) => Err(StatusCode::SERVICE_UNAVAILABLE), // The service is shutting down.
+        Err(_) => Err(StatusCode::SERVICE_UNAVAILABLE), // A timeout, or a shutdown.
     }
 }
 

@@ -46,6 +46,8 @@ struct Config {
     payment_term: Duration,
     /// After this, a payment request fails.
     payment_timeout: Duration,
+    /// After this, a request that waits for a permit fails.
+    queue_timeout: Duration,
     /// After this, a request that makes no progress is cancelled, and loses its permit.
     request_term: Duration,
     /// After this, an idle login expires.
@@ -53,7 +55,7 @@ struct Config {
     /// After this, a login expires even if it is in use.
     login_lifetime: Duration,
     job_term: Duration,
-    /// How long each step of a shutdown may take.
+    /// How long each step of a shutdown may take. It exceeds `queue_timeout` plus `payment_timeout`.
     grace: Duration,
     /// How many payments may be running or stored.
     max_responses: usize,
@@ -68,11 +70,12 @@ impl Default for Config {
         Self {
             payment_term: Duration::from_secs(5),
             payment_timeout: Duration::from_secs(20),
+            queue_timeout: Duration::from_secs(5),
             request_term: Duration::from_secs(30),
             login_ttl: Duration::from_secs(1800),
             login_lifetime: DAY,
             job_term: Duration::from_secs(30),
-            grace: Duration::from_secs(5),
+            grace: Duration::from_secs(30),
             max_responses: 1_000_000,
             max_receipts: 100_000,
             max_attempts: 2_500,

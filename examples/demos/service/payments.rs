@@ -1,5 +1,6 @@
 //! Idempotency keys: all duplicates of a payment get one response.
 
+use crate::provider::ProviderError;
 use crate::receipts::{is_backlog_full, queue_receipt};
 use crate::{App, DAY, Tenant, header};
 use axum::extract::{Extension, State};
@@ -45,7 +46,10 @@ pub(crate) async fn pay_once(app: &App, key: &str, order: &str) -> Result<String
         if let Some(response) = reservation.response() {
             return Ok(response);
         }
-        let mine = app.bank.call(key, order).await.map_err(|_| StatusCode::BAD_GATEWAY)?;
+        let mine = app.bank.call(key, order).await.map_err(|error| match error {
+            ProviderError::Unavailable => StatusCode::BAD_GATEWAY,
+            ProviderError::Rejected => StatusCode::PAYMENT_REQUIRED,
+        })?;
 
         let stored = app.responses.with(key, |mut payment| {
             let first = payment.response.get_or_insert_with(|| {

@@ -40,9 +40,9 @@ pub(crate) fn routes(app: Arc<App>) -> Router {
 
 pub(crate) struct Service {
     pub(crate) app: Arc<App>,
-    stop: oneshot::Sender<()>,
-    server: JoinHandle<std::io::Result<()>>,
-    mailer: Running,
+    pub(crate) stop: oneshot::Sender<()>,
+    pub(crate) server: JoinHandle<std::io::Result<()>>,
+    pub(crate) mailer: Running,
 }
 
 pub(crate) fn start(app: Arc<App>, listener: TcpListener) -> Result<Service, RunError> {

@@ -3,6 +3,7 @@
 mod logins;
 mod payments;
 mod receipts;
+mod requests;
 mod streams;
 
 use crate::payments::pay_once;

@@ -99,7 +99,9 @@ async fn a_stream_has_a_whole_term_for_each_step() {
 
 #[tokio::test(start_paused = true)]
 async fn a_client_that_stops_reading_loses_its_permit() {
-    let app = app();
+    let config = Config { queue_timeout: DAY, ..Config::default() };
+    let app =
+        Arc::new(app_on_tokio(config, Provider::printing("bank"), Provider::printing("mail")));
     let start = Instant::now();
     let mut unread = Vec::new();
     // The fifth needs the permit of another.
