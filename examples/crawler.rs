@@ -1,19 +1,24 @@
 //! A crawler with an actor per host, which parses on a thread pool. `docs/actors.md` quotes it.
 //!
 //! It meets a fetch that hangs, one that panics, a parser that hangs and one that is only slow, and checks what each of them
-//! costs. `cargo test --example crawler --features tokio` runs its tests on the paused clock.
+//! costs. `cargo test --example crawler --features tokio` runs its tests.
+
+#[cfg(all(test, feature = "tokio"))]
+#[macro_use]
+#[path = "crawler/tests.rs"]
+mod tests;
 
 use std::collections::HashMap;
-use std::future::pending;
+use std::future::{pending, poll_fn};
 use std::panic::resume_unwind;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
 use leasehold::pool::{Pool, PoolError, Work};
-use leasehold::{Cause, Holder, LeasedMap, Leases};
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
+use leasehold::{Cause, Holder, Lease, LeasedMap, Leases};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{sleep, timeout};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -31,67 +36,97 @@ struct Crawler {
     holder: Holder,                  // leases.holder("crawler", term)
     pool: Pool,                      // Pool::new(threads, term)?
     words: LeasedMap<String, usize>, // LeasedMap::new(&leases)
-    senders: HashMap<String, mpsc::Sender<Visit>>,
+    supervisors: watch::Sender<()>,  // watch::Sender::new(())
+    senders: Mutex<HashMap<String, mpsc::Sender<Visit>>>,
 }
 
 /// Outlives its actor, so that a restart keeps the unread messages.
-type Inbox = Arc<tokio::sync::Mutex<mpsc::Receiver<Visit>>>;
+type Inbox = Arc<Mutex<mpsc::Receiver<Visit>>>;
 
-async fn actor(crawler: Arc<Crawler>, host: String, inbox: Inbox) -> Result<(), Error> {
-    let mut lease = crawler.holder.acquire(&host).await?;
-    let next = || async { inbox.lock().await.recv().await };
+async fn actor(crawler: Arc<Crawler>, mut lease: Lease, inbox: Inbox) -> Result<(), Error> {
+    let host = lease.key().clone();
+    lease.run(async |_| connect(&host).await).await??;
+
+    // Lock only during a poll, or a stalled actor would lock its successor out.
+    let next = || poll_fn(|cx| inbox.lock().unwrap().poll_recv(cx));
     while let Some(visit) = lease.renew_until(next()).await? {
         let body = lease.run(async |_| fetch(visit.page).await).await?;
 
         let parsing = crawler.pool.run_keyed(&host, move |work| parse(body, work));
         let parsed = lease.renew_until(parsing).await?;
-        if let Ok(count) = parsed {
-            crawler.words.update(&lease, |total| *total.get_or_insert(0) += count)?;
+        match &parsed {
+            Ok(count) => crawler.words.update(&lease, |total| *total.get_or_insert(0) += count)?,
+            Err(error) => eprintln!("{host} cannot parse: {error}"),
         }
         _ = visit.reply.send(parsed);
     }
     Ok(())
 }
 
-async fn supervise(crawler: Arc<Crawler>, inboxes: HashMap<String, Inbox>) {
-    let mut ends = crawler.leases.ends(); // Subscribe before the first actor starts.
-    let start = |host: &String| {
-        tokio::spawn(actor(crawler.clone(), host.clone(), inboxes[host].clone()));
-    };
-    inboxes.keys().for_each(start);
-    while let Some(end) = ends.recv_async().await {
-        start(&end.key); // After `close`, this actor fails in `acquire`.
+const PAUSE: Duration = Duration::from_millis(100);
+
+async fn supervise(crawler: Arc<Crawler>, host: &str, inbox: &Inbox) -> Result<(), Error> {
+    loop {
+        let lease = crawler.holder.acquire(host).await?; // Fails after `close`.
+        let ended = lease.ended();
+        let mut task = tokio::spawn(actor(crawler.clone(), lease, inbox.clone()));
+        ended.await; // The actor has returned, panicked or hung.
+        match timeout(PAUSE, &mut task).await {
+            Ok(Ok(Ok(()))) => return Ok(()),
+            Ok(Ok(Err(error))) => eprintln!("{host} failed: {error}"),
+            Ok(Err(panic)) => eprintln!("{host} failed: {panic}"),
+            Err(_) => eprintln!("{host} failed: it outlived its lease"),
+        }
+        task.abort();
+        sleep(PAUSE).await;
     }
 }
 
+fn add_host(crawler: Arc<Crawler>, host: String) {
+    let (sender, receiver) = mpsc::channel(16);
+    let inbox = Arc::new(Mutex::new(receiver));
+    crawler.senders.lock().unwrap().insert(host.clone(), sender);
+    let running = crawler.supervisors.subscribe();
+    tokio::spawn(async move {
+        let result = supervise(crawler, &host, &inbox).await;
+        let unread = inbox.lock().unwrap().len();
+        eprintln!("{host} stopped with {unread} unread: {result:?}");
+        drop(running); // The last drop completes `supervisors.closed()`.
+    });
+}
+
 async fn shut_down(crawler: &Crawler, grace: Duration) -> Result<(), Error> {
+    crawler.senders.lock().unwrap().clear();
+    _ = timeout(grace, crawler.supervisors.closed()).await;
+
     drop(crawler.leases.close()); // Takes effect at once, and prevents restarts.
-    crawler.leases.revoke_all(grace).await?;
+    crawler.leases.revoke_all(Duration::ZERO).await?;
+    _ = timeout(PAUSE * 3, crawler.supervisors.closed()).await; // Lets them log.
     crawler.pool.shutdown(grace).await;
     Ok(())
 }
 
 impl Crawler {
-    /// Starts the supervisor, with an actor for each of the hosts `a` and `b`.
+    /// Starts an actor for each of the hosts `a` and `b`.
     fn start(leases: Leases, pool: Pool, term: Duration) -> Arc<Self> {
-        let mut senders = HashMap::new();
-        let mut inboxes = HashMap::new();
+        let crawler = Arc::new(Self {
+            holder: leases.holder("crawler", term),
+            pool,
+            words: LeasedMap::new(&leases),
+            supervisors: watch::Sender::new(()),
+            senders: Mutex::default(),
+            leases,
+        });
         for host in ["a", "b"] {
-            let (sender, receiver) = mpsc::channel(16);
-            senders.insert(host.to_owned(), sender);
-            inboxes.insert(host.to_owned(), Inbox::new(receiver.into()));
+            add_host(crawler.clone(), host.to_owned());
         }
-        let holder = leases.holder("crawler", term);
-        let words = LeasedMap::new(&leases);
-        let crawler = Arc::new(Self { leases, holder, pool, words, senders });
-        tokio::spawn(supervise(crawler.clone(), inboxes));
         crawler
     }
 
-    /// Returns the actor's reply, or `None` if it stopped without one.
+    /// Returns the actor's reply, or `None` if the host has no actor, or the actor stopped without one.
     async fn visit(&self, host: &str, page: Page) -> Option<Result<usize, PoolError>> {
         let (reply, response) = oneshot::channel();
-        let sender = &self.senders[host];
+        let sender = self.senders.lock().unwrap().get(host)?.clone();
         sender.send(Visit { page, reply }).await.ok()?;
         tokio::select! {
             biased;
@@ -106,6 +141,7 @@ impl Crawler {
 #[derive(Clone, Copy)]
 enum Page {
     Plain,
+    FetchTakes(Duration),
     FetchHangs,
     FetchPanics,
     ParserHangs,
@@ -113,12 +149,18 @@ enum Page {
     Huge,
 }
 
+async fn connect(host: &str) -> Result<(), Error> {
+    if host.ends_with(".invalid") { Err("no such host".into()) } else { Ok(()) }
+}
+
 async fn fetch(page: Page) -> Page {
     match page {
+        Page::FetchTakes(time) => sleep(time).await,
         Page::FetchHangs => pending().await,
         Page::FetchPanics => resume_unwind(Box::new("a panic that prints nothing")),
-        Page::Plain | Page::ParserHangs | Page::Huge => page,
+        Page::Plain | Page::ParserHangs | Page::Huge => {}
     }
+    page
 }
 
 /// Returns the number of words. The result is discarded if the closure has lost its lease or its caller.
@@ -133,7 +175,7 @@ fn parse(body: Page, work: &Work) -> usize {
                 thread::sleep(TERM / 10);
             }
         }
-        Page::Plain | Page::FetchHangs | Page::FetchPanics => {}
+        Page::Plain | Page::FetchTakes(_) | Page::FetchHangs | Page::FetchPanics => {}
     }
     100
 }
@@ -164,78 +206,13 @@ async fn main() -> Result<(), Error> {
     }
     assert_eq!(crawler.words.get("a")?, Some(300));
 
-    // Neither the idle actors nor the hung parser make the shutdown wait for its grace.
-    timeout(TERM * 60, shut_down(&crawler, TERM * 600)).await??;
+    // The shutdown waits for a message in progress, but neither for the idle actor nor for the hung parser.
+    let visit = crawler.visit("a", Page::FetchTakes(TERM / 10));
+    let shutdown = timeout(TERM * 60, shut_down(&crawler, TERM * 600));
+    let (reply, stopped) = tokio::join!(biased; visit, shutdown);
+    stopped??;
+    assert_eq!(reply, Some(Ok(100)));
     assert_eq!(crawler.visit("b", Page::Plain).await, None);
     println!("the crawler has shut down");
     Ok(())
-}
-
-#[cfg(all(test, feature = "tokio"))]
-mod tests {
-    use tokio::task::yield_now;
-    use tokio::time::{Instant, advance, sleep};
-
-    use super::*;
-
-    const TERM: Duration = Duration::from_secs(30);
-
-    fn start_on_tokio() -> Result<Arc<Crawler>, Error> {
-        let pool = Pool::builder(1, TERM).clock_of(&Leases::on_tokio()).build()?;
-        Ok(Crawler::start(Leases::on_tokio(), pool, TERM))
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_hung_parser_costs_no_lease() -> Result<(), Error> {
-        let pool = Pool::builder(1, TERM).clock_of(&Leases::on_tokio()).build()?;
-        let crawler = Crawler::start(Leases::on_tokio(), pool, TERM);
-        let mut ends = crawler.leases.ends();
-
-        let clock = async {
-            while crawler.pool.stats().running == 0 {
-                yield_now().await;
-            }
-            for _ in 0..6 {
-                advance(TERM / 3).await;
-            }
-        };
-        let (reply, ()) = tokio::join!(crawler.visit("a", Page::ParserHangs), clock);
-        assert_eq!(reply, Some(Err(PoolError::Hung)));
-        assert!(ends.try_recv().is_none());
-        Ok(())
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_hung_actor_is_replaced_within_its_margin() -> Result<(), Error> {
-        let crawler = start_on_tokio()?;
-        let start = Instant::now();
-        for (page, reply) in [(Page::FetchHangs, None), (Page::Plain, Some(Ok(100)))] {
-            assert_eq!(timeout(TERM * 2, crawler.visit("a", page)).await?, reply);
-        }
-        assert!((TERM..TERM * 13 / 10).contains(&start.elapsed()), "{:?}", start.elapsed());
-        Ok(())
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn idle_actors_keep_their_leases_and_stop_at_once() -> Result<(), Error> {
-        let crawler = start_on_tokio()?;
-        let mut ends = crawler.leases.ends();
-        sleep(TERM * 100).await;
-        assert_eq!(crawler.leases.stats().held, 2);
-        assert!(ends.try_recv().is_none());
-
-        let start = Instant::now();
-        shut_down(&crawler, TERM).await?;
-        assert_eq!(start.elapsed(), Duration::ZERO);
-        assert_eq!(crawler.visit("a", Page::Plain).await, None);
-        Ok(())
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_shutdown_before_the_supervisor_runs_leaves_no_caller_waiting() -> Result<(), Error> {
-        let crawler = start_on_tokio()?;
-        shut_down(&crawler, TERM).await?;
-        assert_eq!(timeout(TERM, crawler.visit("a", Page::Plain)).await, Ok(None));
-        Ok(())
-    }
 }

@@ -42,6 +42,8 @@ fn misquoted(page: &str, program: &str) -> Vec<String> {
 #[test]
 fn the_page_on_actors_quotes_the_crawler() {
     let page = include_str!("../../docs/actors.md");
-    assert_none(misquoted(page, include_str!("../../examples/crawler.rs")));
+    let crawler = include_str!("../../examples/crawler.rs");
+    let tests = include_str!("../../examples/crawler/tests.rs");
+    assert_none(misquoted(page, &[crawler, tests].concat()));
     assert!(!misquoted(page, include_str!("../../examples/actors.rs")).is_empty());
 }
