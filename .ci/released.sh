@@ -1,7 +1,7 @@
 # The step `released`: runs the latest release's doc examples, examples and integration tests against today's source.
 # `semver` compares only signatures. `RELEASED_PARTS` selects some of: tests examples docs postgres.
 # shellcheck shell=bash disable=SC2154
-release=edd66acf
+release=2aad4b03
 
 # Released files that cannot compile, as they use hidden items. Today's versions run instead.
 replaced_files=()
@@ -9,10 +9,7 @@ replaced_files=()
 # Released tests that check internals, or a result that was wrong.
 skipped_tests=(
     rolling:: # builds other releases from the Git history
-    # These expect the sweeper to return jobs at the deadline, without a head start for the executor.
-    blocked::a_shutdown_returns_the_jobs_and_replies_without_the_executor
-    blocked::the_jobs_go_back_although_the_reply_is_dropped
-    tracing::a_worker_that_hangs_with_an_item_is_named_although_no_other_worker_comes # expects no event for the failed attempt
+    simulation::a_pool_agrees_with_its_model # expects a key to lose its place when its next closure is cancelled
 )
 
 # Prints the doc comments and the pages of the release's crate in a folder, as one module per file.
