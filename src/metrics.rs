@@ -11,6 +11,7 @@ pub use crate::leases::{Deadlock, Holding};
 pub use crate::monitor::figures::{Figure, Value};
 pub use crate::monitor::histogram::Histogram;
 pub use crate::monitor::pauses::PauseMonitor;
+pub use crate::monitor::pool::PoolMetrics;
 pub use crate::monitor::queue::QueueMetrics;
 pub use crate::monitor::recording::Recording;
 #[cfg(feature = "metrics")]

@@ -3,6 +3,7 @@
 //! - `stats`, `histogram`, `figures`: what has happened so far, in numbers; `text`, `reporter`: their export to
 //!   monitoring
 //! - `queue`: the metrics of a job queue; `attempts`: its events
+//! - `pool`: the metrics of a thread pool
 //! - `recording`: who held what and when, as a picture
 //! - `cycles`: deadlocks
 //! - `pauses`: how long the process did not run, for choosing a term
@@ -12,6 +13,7 @@ pub(crate) mod cycles;
 pub(crate) mod figures;
 pub(crate) mod histogram;
 pub(crate) mod pauses;
+pub(crate) mod pool;
 pub(crate) mod queue;
 pub(crate) mod recording;
 #[cfg(feature = "metrics")]

@@ -9,6 +9,7 @@ use ::metrics::{
 use crate::counters::measures::{BOUNDS, BUCKETS};
 use crate::monitor::figures::{Figure, Value};
 use crate::monitor::histogram::Histogram;
+use crate::monitor::pool::PoolMetrics;
 use crate::monitor::queue::QueueMetrics;
 use crate::monitor::stats::Stats;
 
@@ -18,9 +19,10 @@ use crate::monitor::stats::Stats;
 /// It uses the metric names of [`Stats::iter`], with the reporter's name as the label `leases`. The manual has
 /// the [exporter settings](crate::docs::metrics#tracing-and-other-exporters) that its Prometheus alerts need.
 ///
-/// Keep one reporter for each name: a new one records all histogram samples again. If you replace the `Leases` or the
-/// queue, keep the reporter. If any counter of a snapshot has fallen, it takes all to have restarted from zero, and adds
-/// their new counts. So report the snapshots of one source, in the order in which they were taken.
+/// Keep one reporter for each name: a new one records all histogram samples again. If you replace the `Leases`, queue
+/// or pool, keep the reporter. If any counter of a snapshot has fallen, it takes all to have restarted from zero, and adds
+/// their new counts. So report the snapshots of one source, in the order in which they were taken. If scrapes share a
+/// reporter through a lock, take each snapshot under that lock.
 ///
 /// # Example
 ///
@@ -91,9 +93,23 @@ impl Reporter {
 
     /// Publishes the metrics of a job queue, with this reporter's name as the label `queue`.
     pub fn report_queue(&mut self, metrics: &QueueMetrics) {
-        self.detect_restart(metrics.figures().into_iter().map(|(_, figure)| figure).collect());
-        for (state, figure) in metrics.figures() {
-            let mut labels = vec![Label::new("queue", self.leases.clone())];
+        self.report_by_state("queue", &metrics.figures());
+    }
+
+    /// Publishes the metrics of a thread pool, with this reporter's name as the label `pool`.
+    pub fn report_pool(&mut self, metrics: &PoolMetrics) {
+        self.report_by_state("pool", &metrics.figures());
+    }
+
+    /// Publishes figures that may have a `state`, with this reporter's name as `label`.
+    fn report_by_state(
+        &mut self,
+        label: &'static str,
+        figures: &[(Option<&'static str>, Figure<'_>)],
+    ) {
+        self.detect_restart(figures.iter().map(|&(_, figure)| figure).collect());
+        for &(state, figure) in figures {
+            let mut labels = vec![Label::new(label, self.leases.clone())];
             labels.extend(state.map(|state| Label::new("state", state)));
             self.set(figure, labels);
         }

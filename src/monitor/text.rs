@@ -7,6 +7,7 @@ use core::time::Duration;
 
 use crate::monitor::figures::{Figure, Value};
 use crate::monitor::histogram::Histogram;
+use crate::monitor::pool::PoolMetrics;
 use crate::monitor::queue::QueueMetrics;
 use crate::monitor::stats::Stats;
 
@@ -125,6 +126,32 @@ impl QueueMetrics {
     #[inline]
     pub fn to_text(&self, format: Format, queue: &str) -> String {
         to_text_with_queues(format, [], [(queue, *self)])
+    }
+}
+
+impl PoolMetrics {
+    /// Renders the metrics as text for Prometheus, with `pool` as a label.
+    ///
+    /// In [`Format::Prometheus`], you can append it to the text of leases and queues, but not to that of another pool:
+    /// each metric may be described only once. A `Reporter` for each pool exports several.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::{Pool, metrics::Format};
+    /// use std::time::Duration;
+    ///
+    /// let pool = Pool::new(2, Duration::from_secs(30))?;
+    /// pool.run(|_| ()).wait()?;
+    /// let text = pool.metrics().to_text(Format::Prometheus, "images");
+    /// assert!(text.contains(r#"leasehold_pool_finished_total{pool="images"} 1"#));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    #[inline]
+    pub fn to_text(&self, format: Format, pool: &str) -> String {
+        let labels = |state| Labels([("pool", Some(pool)), ("state", state)]);
+        write_all(format, self.figures().map(|(state, figure)| (labels(state), figure)).into())
     }
 }
 

@@ -11,6 +11,7 @@ use super::state::{Duty, Shared};
 use super::task::{Notice, Slot, Task};
 use super::work::Work;
 use crate::leases::Reply;
+use crate::monitor::pool::PoolMetrics;
 use crate::sync::std_arc::Arc;
 use crate::threads::{OwnSeat, RunError};
 
@@ -80,7 +81,8 @@ impl Pool {
     }
 
     /// Submits a closure as [`run`](Self::run) does. Closures with the same key run one at a time, in submission order.
-    /// Those that wait for their key occupy no thread.
+    /// Those that wait for their key occupy no thread. If one is cancelled before its start, the next takes its place in the
+    /// queue.
     ///
     /// A hung closure loses its key, so the key's next closure can overlap with it. Call [`Work::check`] under the lock
     /// that guards the data, or fence writes with [`Work::token`].
@@ -167,6 +169,30 @@ impl Pool {
         }
         let state = self.owner.shared.state.lock();
         Stats { queued: state.queue.len(), running: state.queue.running(), hung: state.hung }
+    }
+
+    /// Returns the gauges of [`stats`](Self::stats), and counters of how closures have ended. In a forked child, all are zero.
+    ///
+    /// # Example
+    ///
+    /// See [`PoolMetrics::to_text`].
+    #[must_use]
+    #[inline]
+    pub fn metrics(&self) -> PoolMetrics {
+        if self.owner.shared.is_inherited() {
+            return PoolMetrics::default();
+        }
+        let state = self.owner.shared.state.lock();
+        PoolMetrics {
+            queued: state.queue.len() as u64,
+            running: state.queue.running() as u64,
+            hung: state.hung as u64,
+            finished: state.finished,
+            panicked: state.failures.panicked,
+            hangs: state.failures.hangs,
+            rejected: state.failures.rejected,
+            cancelled: state.failures.cancelled,
+        }
     }
 
     /// Rejects new closures, and gives those that are queued or running `grace` to finish. They can

@@ -18,13 +18,14 @@
 //
 // - User code, which includes wakers and destructors, runs on the caller's thread or on one that is watched.
 // - Whichever thread fails to spawn, callers get an error or the pool recovers.
-// - A closure starts at most once, and its error tells whether it has.
+// - A closure starts at most once, and is counted once: when it is rejected, removed by its caller, or settled.
 //
 // Functions that are not generic are `#[inline]`, so that only programs which have a pool compile them.
 
 mod builder;
 mod clock;
 mod error;
+mod failures;
 mod handle;
 #[cfg(feature = "tokio")]
 mod paused;

@@ -2,6 +2,9 @@
 //!
 //! One FIFO list holds the closures that are ready. Of each key, only the first is there or running; the others are in
 //! a list of that key. The lists are linked through one slab, so cancelling takes constant time and a key allocates nothing.
+//!
+//! A key goes to the end of the list only after one of its closures has run. If that is cancelled, the next takes its
+//! place. Otherwise a key whose calls time out in turn would never reach a thread.
 
 use slab::Slab;
 
@@ -54,10 +57,14 @@ struct Key {
 }
 
 impl List {
+    /// Inserts a node before `next`, or at the end.
     #[inline]
-    fn push(&mut self, nodes: &mut Slab<Node>, index: usize) {
-        let previous = self.last.replace(index);
-        (nodes[index].previous, nodes[index].next) = (previous, None);
+    fn insert(&mut self, nodes: &mut Slab<Node>, index: usize, next: Option<usize>) {
+        let previous = match next {
+            Some(next) => nodes[next].previous.replace(index),
+            None => self.last.replace(index),
+        };
+        (nodes[index].previous, nodes[index].next) = (previous, next);
         *previous.map_or(&mut self.first, |it| &mut nodes[it].next) = Some(index);
         self.len += 1;
     }
@@ -114,7 +121,7 @@ impl Queue {
                 &mut self.ready
             }
         };
-        list.push(&mut self.nodes, index);
+        list.insert(&mut self.nodes, index, None);
         Ok(index)
     }
 
@@ -127,20 +134,23 @@ impl Queue {
         Some(self.nodes.remove(index).task)
     }
 
+    /// Frees the key and the capacity of a popped task. If it has not run, its key stays at the front.
     #[inline]
-    pub(super) fn release(&mut self, key: Option<u64>) {
+    pub(super) fn release(&mut self, key: Option<u64>, has_run: bool) {
         self.running -= 1;
-        key.into_iter().for_each(|key| self.pass_on(key));
+        if let Some(key) = key {
+            self.pass_on(key, if has_run { None } else { self.ready.first });
+        }
     }
 
-    /// Makes the next closure of a key ready.
+    /// Makes the next closure of a key ready, before `next` or at the end.
     #[inline]
-    fn pass_on(&mut self, hash: u64) {
+    fn pass_on(&mut self, hash: u64, next: Option<usize>) {
         let key = self.keys.get_mut(hash).expect("a key that is taken has an entry");
         if let Some(index) = key.blocked.first {
             key.blocked.unlink(&mut self.nodes, index);
             self.nodes[index].is_ready = true;
-            self.ready.push(&mut self.nodes, index);
+            self.ready.insert(&mut self.nodes, index, next);
         } else if key.hung > 0 {
             key.is_taken = false;
         } else {
@@ -148,12 +158,14 @@ impl Queue {
         }
     }
 
-    /// Removes a task, unless it has left the queue. Its index may belong to another by then.
+    /// Removes a task, or returns `false` if it has left the queue. Its index may belong to another by then.
     #[inline]
-    pub(super) fn cancel(&mut self, index: usize, task: &TaskRef) {
-        if self.nodes.get(index).is_some_and(|node| Arc::ptr_eq(&node.task, task)) {
+    pub(super) fn cancel(&mut self, index: usize, task: &TaskRef) -> bool {
+        let is_queued = self.nodes.get(index).is_some_and(|node| Arc::ptr_eq(&node.task, task));
+        if is_queued {
             self.remove(index);
         }
+        is_queued
     }
 
     #[inline]
@@ -161,7 +173,9 @@ impl Queue {
         let (key, is_ready) = (self.nodes[index].task.key, self.nodes[index].is_ready);
         if is_ready {
             self.ready.unlink(&mut self.nodes, index);
-            key.into_iter().for_each(|key| self.pass_on(key));
+            if let Some(key) = key {
+                self.pass_on(key, self.nodes[index].next);
+            }
         } else if let Some(key) = key.and_then(|key| self.keys.get_mut(key)) {
             key.blocked.unlink(&mut self.nodes, index);
         }

@@ -90,13 +90,23 @@ impl Submitted {
         self.timer = Some(timeouts.add(tick, waker.clone(), &|| supervisor.wake()));
     }
 
+    /// Returns whether the closure had already failed.
     #[inline]
-    fn leave(&self, caller: Caller) {
+    fn leave(&self, caller: Caller) -> bool {
         self.task.leave(caller, || {
             if !self.pool.is_inherited() {
-                self.pool.state.lock().queue.cancel(self.index, &self.task);
+                self.pool.state.lock().cancel(self.index, &self.task);
             }
-        });
+        })
+    }
+
+    #[inline]
+    fn detach(self) {
+        let has_failed = self.leave(Caller::Detached);
+        if has_failed && !self.pool.is_inherited() {
+            self.task.report_to(&mut self.pool.state.lock().failures);
+            self.pool.supervisor.wake();
+        }
     }
 }
 
@@ -124,6 +134,9 @@ impl<R: 'static> Run<R> {
 impl<R> Run<R> {
     /// Sets the longest time to wait for the result, in the queue and on a thread together (default: no limit). It counts
     /// from the first poll or from `wait`, and needs no runtime's timer. When it passes, the closure is cancelled.
+    ///
+    /// A task that is polled late still gets a finished result, unless the closure has [seen](super::Work::is_cancelled)
+    /// the cancellation.
     pub fn timeout(mut self, limit: Duration) -> Self {
         self.timeout.limit = Some(limit);
         self
@@ -143,14 +156,15 @@ impl<R> Run<R> {
     /// Lets the closure run without a caller or a timeout. Its result or error is discarded.
     ///
     /// `Ok` means that it is queued, and it may still never run. A shutdown discards it when the grace ends. Hung threads
-    /// can make it fail with [`Exhausted`](PoolError::Exhausted), which the pool logs.
+    /// can make it fail with [`Exhausted`](PoolError::Exhausted). The pool logs both, and also a hang. Without a `tracing`
+    /// subscriber it prints their numbers to standard error: those of hangs at most once per second, and when it stops.
     ///
     /// # Errors
     ///
     /// Returns [`PoolError::Full`], [`PoolError::Exhausted`] or [`PoolError::Closed`] if the pool rejected the closure.
     pub fn detach(mut self) -> Result<(), PoolError> {
         let Some(submitted) = self.submitted.take() else { return Ok(()) };
-        submitted.map(|submitted| submitted.leave(Caller::Detached))
+        submitted.map(Submitted::detach)
     }
 }
 
@@ -171,7 +185,9 @@ impl<R> Future for Run<R> {
 
 impl<R> Drop for Run<R> {
     fn drop(&mut self) {
-        self.submitted.iter().flatten().for_each(|submitted| submitted.leave(Caller::Cancelled));
+        if let Some(Ok(submitted)) = &self.submitted {
+            submitted.leave(Caller::Cancelled);
+        }
     }
 }
 

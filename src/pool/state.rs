@@ -15,8 +15,9 @@ use slab::Slab;
 
 use super::clock::PoolClock;
 use super::error::PoolError;
+use super::failures::Failures;
 use super::queue::Queue;
-use super::task::{Notice, TaskRef};
+use super::task::{Ending, Notice, TaskRef};
 use crate::sync::Lock;
 use crate::sync::close_signal::CloseListener;
 use crate::sync::parker::Parker;
@@ -56,6 +57,10 @@ pub(super) struct State {
     /// The limit on all workers, hung ones included.
     pub(super) max_threads: usize,
     pub(super) last_token: u64,
+    /// The number of closures that have returned under their leases.
+    pub(super) finished: u64,
+    /// Boxed, so that a closure that succeeds touches fewer cache lines.
+    pub(super) failures: Box<Failures>,
     /// The supervisor's next scan is at most so many ticks after its last one. So it need not be woken for a lease that
     /// is valid for at least as long.
     pub(super) scan_interval: u64,
@@ -114,6 +119,8 @@ impl State {
             threads,
             max_threads,
             last_token: 0,
+            finished: 0,
+            failures: Box::default(),
             scan_interval: u64::MAX,
             shortest_validity: u64::MAX,
             phase: Phase::Open,
@@ -194,7 +201,7 @@ impl State {
         if let Duty::Running(task) = mem::replace(&mut self.seats[seat].duty, Duty::Hung(None)) {
             self.seats[seat].duty = Duty::Hung(task.key);
             let blocked = task.key.map(|key| self.queue.add_hung(key)).unwrap_or_default();
-            self.queue.release(task.key);
+            self.queue.release(task.key, true);
             self.fail(task, error);
             self.fail_all(blocked, &PoolError::Exhausted);
         }
@@ -210,18 +217,14 @@ impl State {
     }
 
     #[inline]
-    fn fail_all(&self, tasks: Vec<TaskRef>, error: &PoolError) {
+    fn fail_all(&mut self, tasks: Vec<TaskRef>, error: &PoolError) {
         let _until_logged = log::ExitDelay::begin();
-        let detached = tasks.iter().filter(|task| task.is_detached()).count();
-        // No caller learns of these, and the program did not ask for it. A subscriber gets a warning for each.
-        if detached > 0 && *error == PoolError::Exhausted && !log::has_subscriber() {
-            log::print(format!("a pool has discarded {detached} detached closures: {error}"));
-        }
         tasks.into_iter().for_each(|task| self.fail(task, error.clone()));
+        self.failures.report_discarded();
     }
 
     #[inline]
-    fn fail(&self, task: TaskRef, error: PoolError) {
+    fn fail(&mut self, task: TaskRef, error: PoolError) {
         let notice = self.settle(task, error);
         if notice.has_recipient() {
             self.supervisor.delegate(Errand::Notify, || notice.deliver());
@@ -230,12 +233,24 @@ impl State {
 
     /// Settles a task that has left the queue, with `error` unless it has ended.
     #[inline]
-    pub(super) fn settle(&self, task: TaskRef, error: PoolError) -> Notice {
-        let (notice, is_unstarted) = task.settle(error);
-        if is_unstarted {
-            self.supervisor.delegate(Errand::Dispose, move || task.clear());
+    pub(super) fn settle(&mut self, task: TaskRef, error: PoolError) -> Notice {
+        let (notice, ending) = task.settle(error, &mut self.failures);
+        match ending {
+            Ending::Returned => self.finished += 1,
+            // A worker can find its own closure hung, and the supervisor prints the line.
+            Ending::Failed if self.failures.has_unreported() => self.supervisor.wake(),
+            Ending::Failed => {}
+            Ending::Discarded => self.supervisor.delegate(Errand::Dispose, move || task.clear()),
         }
         notice
+    }
+
+    /// Removes a task whose caller has cancelled it. One that has left the queue is counted when it is settled.
+    #[inline]
+    pub(super) fn cancel(&mut self, index: usize, task: &TaskRef) {
+        if self.queue.cancel(index, task) {
+            self.failures.cancelled += 1;
+        }
     }
 
     /// Rejects further closures. With a deadline, it also ends the others then.
@@ -272,6 +287,9 @@ impl Shared {
             Phase::Open => state.queue.push(task, is_exhausted),
             _ => Err(PoolError::Closed),
         };
+        if let Err(error) = &pushed {
+            state.failures.count(error);
+        }
         let worker = state.dispatch();
         drop(state);
         if let Some(worker) = worker {

@@ -63,6 +63,12 @@ impl Supervision {
         }
         next = pool.timeouts.plan(next);
         let (are_others_done, is_done) = self.wind_down(&mut state, now);
+        // Report the detached closures that have failed.
+        if is_done {
+            state.failures.report();
+        } else if let Some(delay) = state.failures.report_if_due() {
+            pool.supervisor.wake_after(delay);
+        }
         let needs_thread = state.needs_thread();
         drop(state);
 

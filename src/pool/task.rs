@@ -5,7 +5,7 @@
 //!     └──────────────────────────▲
 //! ```
 //!
-//! Each step is taken once, under the task's lock. So a closure starts at most once, its error tells whether it has, and
+//! Each step is taken once, under the task's lock. So a closure starts at most once, and
 //! of a result and an expiry only the first counts. Settling is a step of its own because the pool frees the closure's
 //! key and capacity in between.
 //!
@@ -17,6 +17,7 @@ use core::mem;
 use core::task::{Poll, Waker};
 
 use super::error::PoolError;
+use super::failures::Failures;
 use crate::leases::Cause;
 use crate::sync::std_arc::Arc;
 use crate::sync::stop_signal::StopSignal;
@@ -62,7 +63,16 @@ enum Stage {
 pub(super) enum Caller {
     Waiting,
     Detached,
+    /// It has left, or the closure was told that its timeout has passed. It gets no result.
     Cancelled,
+}
+
+/// How a task that is being settled has ended.
+pub(super) enum Ending {
+    Returned,
+    Failed,
+    /// Settling has failed it before its start, so its closure remains to be [dropped](Task::clear).
+    Discarded,
 }
 
 /// The notifications that a task is settled. Delivering them runs user code.
@@ -184,9 +194,11 @@ impl Task<dyn Payload> {
     #[inline]
     pub(super) fn is_cancelled(&self, now: u64) -> bool {
         let mut state = self.state.lock();
-        state.caller == Caller::Cancelled
-            || now >= state.timeout
-            || state.check(now, self.validity).is_err()
+        if now >= state.timeout && matches!(state.stage, Stage::Running) {
+            // The closure may now return half a result, before its caller is polled and finds the timeout.
+            state.caller = Caller::Cancelled;
+        }
+        state.caller == Caller::Cancelled || state.check(now, self.validity).is_err()
     }
 
     /// Returns the signal that is raised when the task is settled. One that is created later is not raised.
@@ -220,15 +232,9 @@ impl Task<dyn Payload> {
         }
     }
 
+    /// Shows the caller the outcome, which is `error` unless the task has ended. An error is counted in `failures`.
     #[inline]
-    pub(super) fn is_detached(&self) -> bool {
-        self.state.lock().caller == Caller::Detached
-    }
-
-    /// Shows the caller the outcome, which is `error` unless the task has ended. Also returns whether this has ended it
-    /// before its start, so that its closure remains to be [dropped](Self::clear).
-    #[inline]
-    pub(super) fn settle(&self, error: PoolError) -> (Notice, bool) {
+    pub(super) fn settle(&self, error: PoolError, failures: &mut Failures) -> (Notice, Ending) {
         let mut state = self.state.lock();
         let is_unstarted = matches!(state.stage, Stage::Queued);
         match (&state.stage, error) {
@@ -239,9 +245,15 @@ impl Task<dyn Payload> {
             (_, error) => state.stage = Stage::Ended(Err(error)),
         }
         state.is_settled = true;
-        // Queue the warning under the lock: a caller that sees the error may exit the process at once.
-        #[cfg(feature = "tracing")]
+        let mut ending = Ending::Returned;
         if let Stage::Ended(Err(error)) = &state.stage {
+            ending = if is_unstarted { Ending::Discarded } else { Ending::Failed };
+            failures.count(error);
+            if state.caller == Caller::Detached {
+                failures.add_unreported(error);
+            }
+            // Queue the warning under the lock: a caller that sees the error may exit the process at once.
+            #[cfg(feature = "tracing")]
             if !matches!(error, PoolError::Panicked(_) | PoolError::TimedOut) {
                 let site = self.site;
                 let error = error.clone();
@@ -250,7 +262,7 @@ impl Task<dyn Payload> {
                 }));
             }
         }
-        (mem::take(&mut state.notice), is_unstarted)
+        (mem::take(&mut state.notice), ending)
     }
 }
 
@@ -264,7 +276,11 @@ impl Task<dyn Payload> {
         loop {
             let mut state = self.state.lock();
             if let (Stage::Ended(outcome), true) = (&state.stage, state.is_settled) {
-                return Poll::Ready(outcome.clone());
+                return Poll::Ready(match outcome {
+                    // `finish` has dropped the result.
+                    Ok(()) if state.caller == Caller::Cancelled => Err(PoolError::TimedOut),
+                    _ => outcome.clone(),
+                });
             }
             if own.is_some() {
                 mem::swap(&mut state.notice.waker, &mut own);
@@ -278,13 +294,16 @@ impl Task<dyn Payload> {
     }
 
     /// Records that the caller has left. `dequeue` is called if that cancels the closure before its start.
-    pub(super) fn leave(&self, caller: Caller, dequeue: impl FnOnce()) {
+    ///
+    /// Returns whether the task was already settled without a result.
+    pub(super) fn leave(&self, caller: Caller, dequeue: impl FnOnce()) -> bool {
         let mut state = self.state.lock();
         (state.caller, state.timeout) = (caller, u64::MAX);
         let waker = state.notice.waker.take();
         #[cfg(feature = "tokio")]
         state.notice.hold.take_if(|_| caller == Caller::Cancelled);
         let has_result = matches!(state.stage, Stage::Ended(Ok(())));
+        let has_failed = state.is_settled && !has_result;
         let cancels = caller == Caller::Cancelled && matches!(state.stage, Stage::Queued);
         if cancels {
             state.stage = Stage::Ended(Err(PoolError::TimedOut));
@@ -297,6 +316,15 @@ impl Task<dyn Payload> {
             self.clear();
         }
         panics::catch(|| drop(waker));
+        has_failed
+    }
+
+    /// Has the error of a task reported that was settled before its caller detached it.
+    #[inline]
+    pub(super) fn report_to(&self, failures: &mut Failures) {
+        if let Stage::Ended(Err(error)) = &self.state.lock().stage {
+            failures.add_unreported(error);
+        }
     }
 }
 

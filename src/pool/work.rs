@@ -78,6 +78,9 @@ impl Work {
     }
 
     /// Returns whether nobody will read the result: the caller has timed out or left, or the lease has ended.
+    ///
+    /// Once this has returned `true`, the closure can return a partial result: its caller gets an error instead. A clone
+    /// that outlives the closure always returns `true`, which does not affect the result.
     #[must_use]
     #[inline]
     pub fn is_cancelled(&self) -> bool {

@@ -98,14 +98,15 @@ impl Worker {
                     // Run the closure. Read the clock only now, or its lease could begin before its submission.
                     let work = Work { task, pool, token };
                     let start = work.pool.clock.now();
-                    now = self.execute(&work, start);
+                    let has_run = work.task.start(start);
+                    now = if has_run { self.execute(&work) } else { start };
                     Work { pool, .. } = work;
                     drop(work.task);
 
                     // Free its key and publish its outcome, unless the supervisor has given up on this worker.
                     state = self.pool.state.lock();
                     state.is_brief = now.saturating_sub(start) <= brief;
-                    let Some(notice) = self.release(&mut state, now) else { return };
+                    let Some(notice) = self.release(&mut state, now, has_run) else { return };
 
                     // Wake the caller. If none waits, one critical section ends this closure and takes the next.
                     if notice.has_recipient() {
@@ -167,13 +168,10 @@ impl Worker {
         Next::Run(task, Token::new(state.last_token).expect("it counts from 1"))
     }
 
-    /// Runs a closure under its lease, unless it is no longer wanted. Returns the tick at which it has returned.
+    /// Runs a closure whose lease has started. Returns the tick at which it has returned.
     #[inline]
-    fn execute(&self, work: &Work, start: u64) -> u64 {
+    fn execute(&self, work: &Work) -> u64 {
         let task = &work.task;
-        if !task.start(start) {
-            return start;
-        }
         // Not while the caller's waker runs, which may poll for the result at once.
         let _seat = OwnSeat::enter(&self.pool.supervisor, self.seat);
         let outcome = catch_unwind(AssertUnwindSafe(|| task.payload.run(work)))
@@ -185,7 +183,7 @@ impl Worker {
 
     /// Frees the key and the capacity of the worker's closure, and settles it. Returns `None` if the supervisor has.
     #[inline]
-    fn release(&self, state: &mut State, now: u64) -> Option<Notice> {
+    fn release(&self, state: &mut State, now: u64, has_run: bool) -> Option<Notice> {
         let duty = &mut state.seats[self.seat].duty;
         let Duty::Running(task) = duty else { return None };
         let watchdog = Watchdog::new(now.saturating_add(task.validity));
@@ -196,7 +194,7 @@ impl Worker {
         if state.active < state.threads {
             state.set_active(self.seat, true);
         }
-        state.queue.release(task.key);
+        state.queue.release(task.key, has_run);
         // A task that has not ended was not started, because its caller's timeout had passed.
         Some(state.settle(task, PoolError::TimedOut))
     }

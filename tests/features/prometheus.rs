@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 
-use leasehold::metrics::{Format, QueueMetrics, Reporter, Stats, to_text_with_queues};
+use leasehold::metrics::{Format, PoolMetrics, QueueMetrics, Reporter, Stats, to_text_with_queues};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder};
 
 use crate::support::{TERM, Task, World, own_process};
 
 const MANUAL: &str = include_str!("../../docs/metrics.md");
+const POOL_MANUAL: &str = include_str!("../../docs/pool.md");
 const QUEUE_MANUAL: &str = include_str!("../../docs/claims.md");
 
 /// Splits the start of a text into a metric's name and its labels or matchers.
@@ -79,6 +80,29 @@ fn to_text_has_every_series_of_the_manual() {
         assert_has_series_of(MANUAL, &stats.to_text(format));
         assert_has_series_of(QUEUE_MANUAL, &own_text(format, stats));
     }
+}
+
+#[test]
+fn both_exporters_have_the_series_of_a_pool() {
+    let mut pool = PoolMetrics::default();
+    [pool.queued, pool.running, pool.hung] = [1, 2, 3];
+    [pool.finished, pool.panicked, pool.hangs, pool.rejected, pool.cancelled] = [4, 5, 6, 7, 8];
+    let expected = r#"
+leasehold_pool_closures{pool="a\"b",state="queued"} 1
+leasehold_pool_closures{pool="a\"b",state="running"} 2
+leasehold_pool_closures{pool="a\"b",state="hung"} 3
+leasehold_pool_finished_total{pool="a\"b"} 4
+leasehold_pool_panicked_total{pool="a\"b"} 5
+leasehold_pool_hangs_total{pool="a\"b"} 6
+leasehold_pool_rejected_total{pool="a\"b"} 7
+leasehold_pool_cancelled_total{pool="a\"b"} 8"#;
+    assert_has_series_of(POOL_MANUAL, expected);
+    for format in [Format::Prometheus, Format::OpenMetrics] {
+        assert_eq!(values(&pool.to_text(format, "a\"b")), values(expected));
+    }
+    let recorder = PrometheusBuilder::new().with_recommended_naming(true).build_recorder();
+    metrics::with_local_recorder(&recorder, || Reporter::new("a\"b").report_pool(&pool));
+    assert_eq!(values(&recorder.handle().render()), values(expected));
 }
 
 #[test]

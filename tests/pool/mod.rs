@@ -1,15 +1,19 @@
 //! The thread pool: real threads on the manual clock. A test moves the clock only after its closures have started.
 
+mod cancelled;
+mod detached;
 mod faults;
 mod guarantees;
 mod reports;
 mod rules;
 mod search;
 mod simulation;
+mod tenants;
 mod threads;
 
 use std::time::{Duration, Instant};
 
+use leasehold::metrics::PoolMetrics;
 use leasehold::pool::{Builder, Pool, Run, Work};
 
 use crate::support::channel::{Receiver, Sender, channel};
@@ -29,7 +33,8 @@ struct Gated {
 
 struct Gate {
     started: Receiver<Work>,
-    _open_on_drop: Sender<()>,
+    /// Dropping it lets the closure return, and a message makes it panic.
+    open: Sender<()>,
 }
 
 impl Gate {
@@ -54,6 +59,10 @@ impl Gated {
     }
 }
 
+fn totals(metrics: PoolMetrics) -> [u64; 5] {
+    [metrics.finished, metrics.panicked, metrics.hangs, metrics.rejected, metrics.cancelled]
+}
+
 impl Rig {
     fn new(threads: usize) -> Self {
         Self::with(threads, |builder| builder)
@@ -69,14 +78,17 @@ impl Rig {
     fn submit(&self, key: Option<u64>, value: u64) -> Gated {
         let ((start, started), (open, opened)) = (channel(), channel());
         let closure = move |work: &Work| {
-            let _ = (start.send(work.clone()), opened.recv());
+            let _ = start.send(work.clone());
+            if opened.recv().is_ok() {
+                std::panic::resume_unwind(Box::new("a bug"));
+            }
             value
         };
         let run = match key {
             Some(key) => self.pool.run_keyed(key, closure),
             None => self.pool.run(closure),
         };
-        Gated { run, gate: Gate { started, _open_on_drop: open } }
+        Gated { run, gate: Gate { started, open } }
     }
 
     fn start(&self, key: Option<u64>) -> (Gated, Work) {
@@ -88,6 +100,14 @@ impl Rig {
     /// Lets the leases of all running closures expire.
     fn expire(&self) {
         self.world.jump(LIMIT);
+    }
+
+    /// Asserts that the metrics count each submission once, which holds at any moment.
+    #[track_caller]
+    fn assert_counts(&self, submissions: u64) {
+        let metrics = self.pool.metrics();
+        let ended: u64 = totals(metrics).iter().sum();
+        assert_eq!(metrics.queued + metrics.running + ended, submissions, "{metrics:?}");
     }
 
     /// Waits until so many closures are queued, running and hung.

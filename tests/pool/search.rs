@@ -135,6 +135,7 @@ struct Search {
     /// By closure, what its caller was told about its start.
     told: Vec<(usize, bool)>,
     is_shut_down: bool,
+    submissions: u64,
 }
 
 fn has_started(outcome: Result<OnDrop, PoolError>) -> Option<bool> {
@@ -171,7 +172,14 @@ impl Search {
         saboteur.with(|state| {
             state.odds = [[3, 6, 12], [0, 3, 8], [0, 1, 2]].map(|it| *random.pick(&it));
         });
-        Self { rig, saboteur, callers: Vec::new(), told: Vec::new(), is_shut_down: false }
+        Self {
+            rig,
+            saboteur,
+            callers: Vec::new(),
+            told: Vec::new(),
+            is_shut_down: false,
+            submissions: 0,
+        }
     }
 
     fn spawn(&mut self, number: usize, future: impl Future<Output = Option<bool>> + 'static) {
@@ -180,6 +188,7 @@ impl Search {
     }
 
     fn poll_callers(&mut self) {
+        self.rig.assert_counts(self.submissions);
         self.callers.retain_mut(|Caller { number, future, alarm }| {
             if !alarm.1.is_set() {
                 return true;
@@ -198,6 +207,7 @@ impl Search {
     fn step(&mut self, random: &mut Rng, number: usize) {
         match random.u8(..20) {
             0..12 => {
+                self.submissions += 1;
                 let (pool, closure) = (&self.rig.pool, self.saboteur.closure(number));
                 let run = if random.bool() {
                     pool.run_keyed(random.u8(..2), closure)

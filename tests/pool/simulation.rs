@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use leasehold::Token;
+use leasehold::metrics::PoolMetrics;
 use leasehold::pool::{PoolError, Run, Work};
 
-use super::{Gate, Gated, PATIENCE, Rig};
+use super::{Gate, Gated, PATIENCE, Rig, totals};
 use crate::support::schedules::{Draw, for_seeds, full};
 use crate::support::{LIMIT, TERM};
 
@@ -43,6 +44,9 @@ struct Model {
     hung: Vec<Gate>,
     tokens: [Option<Token>; 3],
     is_closed: bool,
+    submissions: u64,
+    /// Only its counters are kept.
+    totals: PoolMetrics,
 }
 
 impl Model {
@@ -57,6 +61,7 @@ impl Model {
     fn submit(&mut self, key: Option<u64>, value: u64) {
         let Gated { run, gate } = self.rig.submit(key, value);
         let mut closure = Closure { key, value, run: Some(run), gate };
+        self.submissions += 1;
         let same_key = self.keys().filter(|other| key.is_some() && *other == key).count();
         let rejection = if self.is_closed {
             PoolError::Closed
@@ -69,6 +74,7 @@ impl Model {
         } else {
             return self.ready.push_back(closure);
         };
+        self.totals.rejected += 1;
         closure.ends_with(Err(rejection));
         closure.gate.assert_never_starts();
     }
@@ -81,6 +87,7 @@ impl Model {
 
     fn fail_queued(&mut self, error: &PoolError) {
         for mut closure in self.ready.drain(..).chain(self.blocked.drain(..)) {
+            self.totals.rejected += 1;
             closure.ends_with(Err(error.clone()));
             closure.gate.assert_never_starts();
         }
@@ -89,13 +96,34 @@ impl Model {
     fn cancel_queued(&mut self, at: usize) {
         let mut closure = match self.ready.remove(at) {
             Some(head) => {
-                self.free(head.key);
+                if let Some(next) = self.blocked.iter().position(|it| it.key == head.key) {
+                    self.ready.insert(at, self.blocked.remove(next));
+                }
                 head
             }
             None => self.blocked.remove(at - self.ready.len()),
         };
+        self.totals.cancelled += 1;
         closure.run = None;
         closure.gate.assert_never_starts();
+    }
+
+    /// Lets a running closure return or panic.
+    fn end(&mut self, at: usize, panics: bool) {
+        let (Closure { key, value, run, gate }, _) = self.running.remove(at);
+        let outcome = if panics {
+            gate.open.send(()).unwrap();
+            self.totals.panicked += 1;
+            Err(PoolError::Panicked("a bug".into()))
+        } else {
+            drop(gate);
+            self.totals.finished += 1;
+            Ok(value)
+        };
+        if let Some(run) = run {
+            assert_eq!(run.timeout(PATIENCE).wait(), outcome);
+        }
+        self.free(key);
     }
 
     /// Lets time pass in which all running closures renew their leases, except one.
@@ -109,6 +137,7 @@ impl Model {
         // The replacement may start a closure, which is all right once the clock has stopped.
         closure.ends_with(Err(PoolError::Hung));
         assert!(work.check().is_err());
+        self.totals.hangs += 1;
         self.free(closure.key);
         self.hung.push(closure.gate);
         if self.hung.len() == self.max_threads {
@@ -120,13 +149,7 @@ impl Model {
         let (queued, running) = (self.ready.len() + self.blocked.len(), self.running.len());
         match random.u8(..20) {
             0..9 => self.submit(random.bool().then(|| random.u64(..3)), value),
-            9..13 if running > 0 => {
-                let (Closure { key, value, run, gate }, _) =
-                    self.running.remove(random.usize(..running));
-                drop(gate);
-                run.into_iter().for_each(|run| assert_eq!(run.timeout(PATIENCE).wait(), Ok(value)));
-                self.free(key);
-            }
+            9..13 if running > 0 => self.end(random.usize(..running), random.one_in(4)),
             13 | 14 if queued > 0 => self.cancel_queued(random.usize(..queued)),
             15 if running > 0 => self.running[random.usize(..running)].0.run = None,
             16 | 17 if running > 0 => self.hang(random.usize(..running)),
@@ -157,6 +180,14 @@ impl Model {
         for (closure, work) in &self.running {
             assert_eq!(work.is_cancelled(), closure.run.is_none());
         }
+        let metrics = self.rig.pool.metrics();
+        self.rig.reaches([metrics.queued, metrics.running, metrics.hung].map(|it| it as usize));
+        self.check_totals();
+    }
+
+    fn check_totals(&self) {
+        assert_eq!(totals(self.rig.pool.metrics()), totals(self.totals));
+        self.rig.assert_counts(self.submissions);
     }
 }
 
@@ -177,13 +208,18 @@ fn a_pool_agrees_with_its_model() {
             hung: Vec::new(),
             tokens: [None; 3],
             is_closed: false,
+            submissions: 0,
+            totals: PoolMetrics::default(),
         };
         for value in 0..80 {
             model.step(&mut random, value);
+            model.rig.assert_counts(model.submissions);
             model.catch_up();
         }
         assert_eq!(model.rig.pool.shutdown(Duration::ZERO).wait_timeout(PATIENCE), Some(()));
         model.running.iter_mut().for_each(|(it, _)| it.ends_with(Err(PoolError::Interrupted)));
         model.fail_queued(&PoolError::Closed);
+        model.totals.hangs += model.running.len() as u64;
+        model.check_totals();
     });
 }

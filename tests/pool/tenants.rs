@@ -1,0 +1,37 @@
+//! The manual's limit per tenant.
+
+use leasehold::pool::PoolError;
+
+use super::{PATIENCE, Rig};
+use crate::support::RECLAIMED;
+use crate::support::channel::channel;
+
+#[test]
+fn a_tenant_keeps_to_its_limit_when_callers_leave_and_closures_hang() {
+    let rig = Rig::with(8, |pool| pool.max_key_hung_threads(1));
+    let tenants = rig.world.holder("api");
+    let (start, started) = channel();
+    let mut gates = Vec::new();
+    let mut submit = |tenant: u64| {
+        let permit = tenants.permit(tenant, 2).if_free().wait().ok()?;
+        let start = start.clone();
+        let (open, opened) = channel::<()>();
+        gates.push(open);
+        Some(rig.pool.run_keyed((tenant, permit.slot()), move |_| {
+            let _permit = permit;
+            start.send(tenant).unwrap();
+            _ = opened.recv();
+        }))
+    };
+    for _ in 0..2 {
+        let _leaves = submit(1).unwrap();
+        assert_eq!(started.recv_timeout(PATIENCE), Ok(1));
+    }
+    assert!(submit(1).is_none());
+
+    rig.world.pass(RECLAIMED * 2);
+    rig.reaches([0, 0, 2]);
+    assert_eq!(submit(1).unwrap().detach(), Err(PoolError::Exhausted));
+    let _of_another = submit(2).unwrap();
+    assert_eq!(started.recv_timeout(PATIENCE), Ok(2));
+}
