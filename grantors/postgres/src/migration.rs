@@ -19,7 +19,7 @@ use crate::planner;
 use crate::schema::Schema;
 
 /// The revision that [`sql`] installs.
-const REVISION: i32 = 9;
+const REVISION: i32 = 10;
 /// The first revision with values, listings and the queue's current functions.
 const COMPLETE: i32 = 5;
 /// The first revision with pools, and with renewals during a grace.

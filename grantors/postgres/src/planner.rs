@@ -11,6 +11,9 @@
 //!    `UPDATE` and `DELETE` have no order: they follow such a query, or hide the other conditions in `(...) IS TRUE`.
 //! 3. They do not join two tables, also not by `IN` or `EXISTS`: a hash join reads a whole index. They use a subquery for
 //!    each row, or `= ANY (ARRAY (...))`.
+//! 4. A function that users call compares its parameters with `COLLATE "C"`, the collation of the columns. All its text
+//!    parameters take the collation of the caller's arguments, so a plain comparison could skip the index and fail.
+//!    For the same reason, one argument with `COLLATE "C"` covers a whole call of an internal function.
 //!
 //! `tests/server/reads` checks this for every function and message.
 

@@ -72,10 +72,13 @@ impl PushOptions {
 
     /// Makes sure that the key is processed with this item, instead of failing with [`PushError::Exists`].
     ///
-    /// If the key is claimed, this item replaces the running one when that claim ends, however it ends. A ready, delayed or
-    /// buried item is replaced now, and a ready one keeps its place unless the priority or a delay moves it. The latest
-    /// item wins, and starts with no failed attempts. After a SERIALIZABLE transaction, the next worker or query of the queue
-    /// makes the change, so the view `queue_depths` shows it only then.
+    /// If the push sees the key claimed, this item replaces the running one after that claim ends. A ready, delayed or
+    /// buried item is replaced when the push commits, and a ready one keeps its place unless the priority or a delay
+    /// moves it. An item that another transaction has locked is replaced after that transaction ends. The latest item wins,
+    /// and starts with no failed attempts.
+    ///
+    /// The old item can be delivered again if its claim ends while a second rerun of the key is uncommitted, or if over
+    /// 1,000 claims with reruns end at once. The latest item still runs afterwards.
     #[must_use]
     pub const fn rerun(mut self) -> Self {
         self.rerun = true;

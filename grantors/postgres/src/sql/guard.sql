@@ -30,17 +30,17 @@ DECLARE
 BEGIN
     IF of_claim IS NOT NULL THEN
         SELECT i.due INTO ends FROM {schema}.item i
-            WHERE i.claim = of_claim AND (i.key = of_key AND i.token = of_token AND i.due > clock_timestamp()) IS TRUE
+            WHERE i.claim = of_claim AND (i.key = of_key COLLATE "C" AND i.token = of_token AND i.due > clock_timestamp()) IS TRUE
             FOR KEY SHARE;
     END IF;
     IF ends IS NULL THEN
         SELECT l.expires INTO ends FROM {schema}.lease l
-            WHERE l.key = of_key AND l.token = of_token AND l.id IS NOT NULL AND l.expires > clock_timestamp()
+            WHERE l.key = of_key COLLATE "C" AND l.token = of_token AND l.id IS NOT NULL AND l.expires > clock_timestamp()
             FOR KEY SHARE;
     END IF;
     IF ends IS NULL THEN
         SELECT i.due INTO ends FROM {schema}.item i
-            WHERE i.key = of_key AND i.token = of_token AND (i.claim IS NOT NULL AND i.due > clock_timestamp()) IS TRUE
+            WHERE i.key = of_key COLLATE "C" AND i.token = of_token AND (i.claim IS NOT NULL AND i.due > clock_timestamp()) IS TRUE
             FOR KEY SHARE;
     END IF;
     -- It may have waited for the lock.
@@ -50,8 +50,10 @@ BEGIN
         IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
             BEGIN
                 -- These fail if the row has changed since the snapshot.
-                PERFORM FROM {schema}.lease l WHERE l.key = of_key AND l.token = of_token AND l.id IS NOT NULL FOR SHARE;
-                PERFORM FROM {schema}.item i WHERE i.key = of_key AND i.token = of_token AND (i.claim IS NOT NULL) IS TRUE
+                PERFORM FROM {schema}.lease l
+                    WHERE l.key = of_key COLLATE "C" AND l.token = of_token AND l.id IS NOT NULL FOR SHARE;
+                PERFORM FROM {schema}.item i
+                    WHERE i.key = of_key COLLATE "C" AND i.token = of_token AND (i.claim IS NOT NULL) IS TRUE
                     FOR SHARE;
                 -- A token tells the time of its grant: see `next_token`.
                 IF of_token / 1e6 BETWEEN date_part('epoch', now()) - 0.01 AND date_part('epoch', clock_timestamp()) THEN

@@ -28,10 +28,10 @@ END
 $leasehold$;
 
 -- Returns the live leases whose keys match a LIKE pattern. Only a custom plan turns a prefix into an index range.
--- It reads the whole range, for which a bitmap scan can be faster.
+-- It reads the whole range, for which a bitmap scan can be faster. JIT compilation would cost more than it saves.
 CREATE OR REPLACE FUNCTION {schema}.list_leases(of_space text, pattern text)
 RETURNS TABLE (id bytea, key text, holder text, token bigint, value bytea)
-LANGUAGE plpgsql STABLE SET plan_cache_mode = force_custom_plan SET enable_seqscan = off AS $leasehold$
+LANGUAGE plpgsql STABLE SET plan_cache_mode = force_custom_plan SET enable_seqscan = off SET jit = off AS $leasehold$
 BEGIN
     -- `now()` precedes the snapshot. A later time could omit a lease whose renewal the snapshot does not show. The value
     -- is a subquery because a join, planned on stale statistics, can take quadratic time.
@@ -45,7 +45,7 @@ $leasehold$;
 
 -- Returns a number that changes with the values under a pattern. Clients that get no notifications poll it.
 CREATE OR REPLACE FUNCTION {schema}.digest_values(of_space text, pattern text) RETURNS bigint
-LANGUAGE plpgsql STABLE SET plan_cache_mode = force_custom_plan SET enable_seqscan = off AS $leasehold$
+LANGUAGE plpgsql STABLE SET plan_cache_mode = force_custom_plan SET enable_seqscan = off SET jit = off AS $leasehold$
 BEGIN
     RETURN (SELECT coalesce(sum(hashtext(v.token || ' ' || v.version)), 0) FROM {schema}.lease_value v
         WHERE v.key LIKE pattern AND v.space = of_space);

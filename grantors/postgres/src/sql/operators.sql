@@ -50,12 +50,13 @@ BEGIN
     -- Waits for a renewal in progress, which `revoke` would answer with 'busy'. A call that would change nothing takes no
     -- lock, as its transaction may stay open.
     SELECT l.* INTO live FROM {schema}.lease l
-        WHERE l.key = revoke_lease.key AND l.space = name_space AND l.id IS NOT NULL AND l.expires > clock_timestamp()
+        WHERE l.key = revoke_lease.key COLLATE "C" AND l.space = name_space COLLATE "C"
+            AND l.id IS NOT NULL AND l.expires > clock_timestamp()
             AND (l.grace IS NULL OR revoke_lease.grace < l.grace OR clock_timestamp() + revoke_lease.grace < l.grace_ends
                 OR l.grace >= interval '0' AND l.expires > l.grace_ends + interval '10 s')
         FOR NO KEY UPDATE;
     IF FOUND THEN
-        PERFORM {schema}.revoke(name_space, key, live.token, grace);
+        PERFORM {schema}.revoke(name_space COLLATE "C", key, live.token, grace);
         -- A client before revision 7 has reserved the key for its whole grace, and shows no sign of life. Only an operator
         -- may cut that short. The holder was just notified, and keeps its margin, which is what `expires` had to spare.
         UPDATE {schema}.lease l SET expires = l.grace_ends + least(live.expires - live.grace_ends, interval '10 s')
@@ -64,6 +65,7 @@ BEGIN
     END IF;
     RETURN EXISTS (
         SELECT FROM {schema}.lease l
-            WHERE l.key = revoke_lease.key AND l.space = name_space AND l.id IS NOT NULL AND l.expires > clock_timestamp());
+            WHERE l.key = revoke_lease.key COLLATE "C" AND l.space = name_space COLLATE "C"
+                AND l.id IS NOT NULL AND l.expires > clock_timestamp());
 END
 $leasehold$;

@@ -88,7 +88,8 @@ DECLARE
     of_id uuid;
     ends timestamptz;
 BEGIN
-    SELECT w.id, w.expires INTO of_id, ends FROM {schema}.idle w WHERE w.space = of_space ORDER BY w.expires DESC LIMIT 1;
+    SELECT w.id, w.expires INTO of_id, ends FROM {schema}.idle w
+        WHERE w.space = of_space COLLATE "C" ORDER BY w.expires DESC LIMIT 1;
     IF ends > clock_timestamp() THEN
         PERFORM pg_notify('{channel}', of_id::text);
     END IF;
@@ -157,7 +158,7 @@ BEGIN
     PERFORM {schema}.check_push(queue, new_key, new_item, delay), {schema}.durable();
     INSERT INTO {schema}.item (key, space, item, priority, due, max_attempts)
         SELECT new_key, queue, new_item, push.priority, clock_timestamp() + delay, push.max_attempts
-            WHERE NOT EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = queue AND f.key = new_key)
+            WHERE NOT EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = queue COLLATE "C" AND f.key = new_key COLLATE "C")
         ON CONFLICT DO NOTHING;
     IF NOT FOUND THEN
         RETURN false;
@@ -212,6 +213,7 @@ DECLARE
     follow_up_place tid;
     item_place tid;
     users_timeout text;
+    is_replaced boolean := false;
 BEGIN
     PERFORM {schema}.check_push(queue, new_key, new_item, delay), {schema}.durable();
     INSERT INTO {schema}.follow_up AS f (space, key, item, priority, due, max_attempts)
@@ -245,8 +247,7 @@ BEGIN
             END IF;
             -- 3. The follow-up has taken effect.
             DELETE FROM {schema}.follow_up f WHERE f.ctid = follow_up_place;
-            PERFORM {schema}.wake(queue);
-            RETURN true;
+            is_replaced := true;
         EXCEPTION
             WHEN SQLSTATE 'LH000' THEN
                 -- The item is claimed or guarded, so the follow-up stays. The rollback has unlocked the row for its worker.
@@ -260,7 +261,12 @@ BEGIN
                 PERFORM {schema}.wake(queue);
         END;
     END IF;
-    PERFORM {schema}.promote(queue, new_key);
+    IF is_replaced THEN
+        -- Outside the block, because a subtransaction that notifies keeps 8 kB until the transaction ends.
+        PERFORM {schema}.wake(queue);
+    ELSE
+        PERFORM {schema}.promote(queue COLLATE "C", new_key);
+    END IF;
     RETURN true;
 END
 $leasehold$;
@@ -320,9 +326,9 @@ BEGIN
     IF current_setting('transaction_isolation') <> 'read committed' THEN
         BEGIN
             SELECT i.ctid INTO place FROM {schema}.item i
-                WHERE i.claim = of_claim AND (i.key = of_key AND i.token = of_token) IS TRUE FOR UPDATE;
+                WHERE i.claim = of_claim AND (i.key = of_key COLLATE "C" AND i.token = of_token) IS TRUE FOR UPDATE;
             IF NOT FOUND THEN
-                SELECT i.ctid INTO place FROM {schema}.item i WHERE i.key = of_key AND i.token = of_token FOR UPDATE;
+                SELECT i.ctid INTO place FROM {schema}.item i WHERE i.key = of_key COLLATE "C" AND i.token = of_token FOR UPDATE;
             END IF;
         EXCEPTION WHEN serialization_failure THEN
             RAISE serialization_failure USING MESSAGE = 'the claim was renewed or ended after this transaction took '
@@ -336,12 +342,12 @@ BEGIN
     END IF;
     -- The key alone leads to its items in all queues.
     IF of_claim IS NOT NULL THEN
-        DELETE FROM {schema}.item i WHERE i.claim = of_claim AND (i.key = of_key AND i.token = of_token) IS TRUE;
+        DELETE FROM {schema}.item i WHERE i.claim = of_claim AND (i.key = of_key COLLATE "C" AND i.token = of_token) IS TRUE;
         IF FOUND THEN
             RETURN;
         END IF;
     END IF;
-    DELETE FROM {schema}.item i WHERE i.key = of_key AND i.token = of_token;
+    DELETE FROM {schema}.item i WHERE i.key = of_key COLLATE "C" AND i.token = of_token;
 END
 $leasehold$;
 
@@ -407,14 +413,14 @@ CREATE OR REPLACE FUNCTION {schema}.figures(
 DECLARE
     at timestamptz;
 BEGIN
-    PERFORM {schema}.bury_lost(of_space);
+    PERFORM {schema}.bury_lost(of_space COLLATE "C");
     at := clock_timestamp();
     SELECT count(*) FILTER (WHERE i.due <= at), count(*) FILTER (WHERE i.due > at AND i.claim IS NOT NULL),
         count(*) FILTER (WHERE i.due > at AND i.claim IS NULL AND i.due < 'infinity'),
         count(*) FILTER (WHERE i.due = 'infinity'),
         (extract(epoch FROM at - min(i.due) FILTER (WHERE i.due <= at)) * 1000000)::bigint
         INTO ready, claimed, delayed, buried, oldest_us
-        FROM {schema}.item i WHERE i.space = of_space;
+        FROM {schema}.item i WHERE i.space = of_space COLLATE "C";
 END
 $leasehold$;
 
@@ -425,10 +431,10 @@ CREATE OR REPLACE FUNCTION {schema}.buried_page(
     OUT of_key text, OUT of_item text, OUT of_attempts int, OUT error text
 ) RETURNS SETOF record LANGUAGE plpgsql SET plan_cache_mode = force_custom_plan AS $leasehold$
 BEGIN
-    PERFORM {schema}.bury_lost(queue);
+    PERFORM {schema}.bury_lost(queue COLLATE "C");
     FOR of_key, of_item, of_attempts, error IN
         SELECT i.key, i.item, i.attempts, i.last_error FROM {schema}.item i
-            WHERE i.space = queue AND i.due = 'infinity' AND (after IS NULL OR i.key > after)
+            WHERE i.space = queue COLLATE "C" AND i.due = 'infinity' AND (after IS NULL OR i.key > after COLLATE "C")
             ORDER BY i.key LIMIT max_items
     LOOP
         of_item := {schema}.readable(of_item);
@@ -454,15 +460,17 @@ DECLARE
     place tid;
     removed text;
 BEGIN
-    PERFORM {schema}.durable(), {schema}.promote(queue, of_key);
+    PERFORM {schema}.durable(), {schema}.promote(queue COLLATE "C", of_key);
     SELECT i.ctid INTO place FROM {schema}.item i
-        WHERE i.key = ANY (ARRAY[of_key]) AND i.space = queue AND (i.claim IS NULL OR i.due <= clock_timestamp())
+        WHERE i.key = ANY (ARRAY[of_key COLLATE "C"]) AND i.space = queue COLLATE "C"
+            AND (i.claim IS NULL OR i.due <= clock_timestamp())
         ORDER BY i.key FOR UPDATE SKIP LOCKED;
     IF NOT FOUND THEN
         -- Wait for the lock. If a claim has it, the claimed row would stay locked, so this block is rolled back.
         BEGIN
             SELECT i.ctid INTO STRICT place FROM {schema}.item i
-                WHERE i.key = ANY (ARRAY[of_key]) AND i.space = queue AND (i.claim IS NULL OR i.due <= clock_timestamp())
+                WHERE i.key = ANY (ARRAY[of_key COLLATE "C"]) AND i.space = queue COLLATE "C"
+                    AND (i.claim IS NULL OR i.due <= clock_timestamp())
                 ORDER BY i.key FOR UPDATE;
         EXCEPTION WHEN no_data_found THEN
             RETURN NULL;
@@ -481,7 +489,7 @@ DECLARE
     place tid;
 BEGIN
     PERFORM {schema}.durable();
-    PERFORM {schema}.promote(queue, of_key);
+    PERFORM {schema}.promote(queue COLLATE "C", of_key);
     IF current_setting('transaction_isolation') = 'serializable' THEN
         -- An UPDATE would read the index page that it writes, as other calls do. An upsert finds the row without a
         -- predicate lock. It is rolled back unless it has found a buried item.
@@ -499,7 +507,7 @@ BEGIN
     IF is_ready IS NOT TRUE THEN
         -- An item that was lost in its last attempt is buried, even if `bury_lost` has not marked it yet.
         SELECT i.ctid INTO place FROM {schema}.item i
-            WHERE i.key = ANY (ARRAY[of_key]) AND i.space = queue AND CASE
+            WHERE i.key = ANY (ARRAY[of_key COLLATE "C"]) AND i.space = queue COLLATE "C" AND CASE
                 WHEN i.claim IS NOT NULL AND i.due <= clock_timestamp() AND i.attempts - i.max_attempts >= (
                     SELECT count(*) FROM {schema}.pending_refund r WHERE r.space = i.space AND r.token = i.token
                 ) THEN NOT {schema}.is_batched(i.claim)
@@ -509,7 +517,8 @@ BEGIN
                 WHERE i.ctid = place ON CONFLICT DO NOTHING;
         ELSE
             SELECT i.ctid INTO place FROM {schema}.item i
-                WHERE i.key = ANY (ARRAY[of_key]) AND i.space = queue AND i.due = 'infinity' ORDER BY i.key FOR NO KEY UPDATE;
+                WHERE i.key = ANY (ARRAY[of_key COLLATE "C"]) AND i.space = queue COLLATE "C" AND i.due = 'infinity'
+                ORDER BY i.key FOR NO KEY UPDATE;
             IF NOT FOUND THEN
                 RETURN false;
             END IF;

@@ -94,6 +94,28 @@ async fn thousands_of_reruns_take_effect_when_they_commit() {
     }
 }
 
+/// Reads `/proc`, as the server reports its memory only from PostgreSQL 14 on.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn serializable_reruns_that_wake_a_worker_need_little_memory() {
+    let [session] = Session::open("rerunning_in_bulk").await;
+    let pid = session.get("SELECT pg_backend_pid()").await;
+    let kilobytes = || -> i64 {
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+        let (_, rest) = status.split_once("RssAnon:").unwrap();
+        rest.split_whitespace().next().unwrap().parse().unwrap()
+    };
+    session.run("INSERT INTO idle VALUES (id(1)::uuid, '', now() + '1 hour')").await;
+    session.run("SET track_functions = 'pl'").await;
+    session.run("BEGIN ISOLATION LEVEL SERIALIZABLE").await;
+    let before = kilobytes();
+    session.run("SELECT rerun('', n::text, '') FROM generate_series(1, 10000) n").await;
+    let growth = kilobytes() - before;
+    assert!(growth < 20_000, "{growth} kB");
+    let wakes = session.get("SELECT pg_stat_get_xact_function_calls('wake'::regproc)").await;
+    assert_eq!(wakes, "10000");
+}
+
 #[tokio::test]
 async fn a_replaced_payload_does_not_run_while_a_second_rerun_is_open() {
     let [user, worker] = Session::open("rerunning_twice").await;

@@ -12,7 +12,8 @@ use leasehold_postgres::{connect, guard};
 use tokio::task::spawn_blocking;
 
 use crate::processes::Process;
-use crate::support::{AMPLE, DEADLINE, LONG, PASSWORD, client, run, server, until};
+use crate::session::Session;
+use crate::support::{AMPLE, DEADLINE, LONG, PASSWORD, Server, client, run, server, until};
 
 /// The last commit with schema 4.
 const SCHEMA_4: &str = "d84cfbe";
@@ -22,8 +23,10 @@ const REVISION_5: &str = "dae512f";
 const REVISION_6: &str = "86be84c";
 /// The last release with revision 7.
 const REVISION_7: &str = "5bfd802a";
-/// The latest release, which has revision 8.
-const LATEST: &str = "edd66acf";
+/// The last release with revision 8.
+const REVISION_8: &str = "edd66acf";
+/// The latest release, which has revision 9.
+const LATEST: &str = "2aad4b03";
 const OK: &str = "Ok(())";
 
 /// The privileges that the README lists, in a database that grants nothing to PUBLIC.
@@ -83,9 +86,13 @@ fn build_client(release: &str, folder: &Path) {
     run(cargo.current_dir(&package).env_remove("RUSTFLAGS"));
 }
 
+/// Returns the SQL with which the client of a release installs its schema.
+fn migration_of(release: &'static str) -> String {
+    String::from_utf8(old_client(release).output().unwrap().stdout).unwrap()
+}
+
 async fn install_schema_4(admin: &Client) {
-    let sql = String::from_utf8(old_client(SCHEMA_4).output().unwrap().stdout).unwrap();
-    admin.batch_execute(&sql).await.unwrap();
+    admin.batch_execute(&migration_of(SCHEMA_4)).await.unwrap();
 }
 
 /// Creates a database with schema 4, and returns the URLs of its owner and of an application's role.
@@ -181,9 +188,9 @@ async fn a_new_client_that_may_not_migrate_works_on_schema_4() {
     jobs.worker("new", LONG).next().await.unwrap().finish().await.unwrap();
 }
 
-/// Returns the scripts of a revision from 5 to 7, from its last commit.
+/// Returns the scripts of a revision from 5 to 8, from its last commit.
 fn scripts(release: &str, revision: &str) -> String {
-    let pools = if release == REVISION_7 { "pools " } else { "" };
+    let pools = if [REVISION_7, REVISION_8].contains(&release) { "pools " } else { "" };
     let scripts = format!(
         "tokens leases {pools}listing guard queue claims claims_v4 maintenance operators version"
     );
@@ -202,9 +209,14 @@ fn scripts(release: &str, revision: &str) -> String {
         .replace("{revision}", revision)
 }
 
+/// Returns the SQL that creates the schema `leasehold` from [`scripts`].
+fn old_schema(release: &str, revision: &str) -> String {
+    format!("CREATE SCHEMA leasehold; DO $$ BEGIN {} END $$;", scripts(release, revision))
+}
+
 /// Returns the SQL that creates the schema `leasehold` at revision 6.
 pub(crate) fn revision_6() -> String {
-    format!("CREATE SCHEMA leasehold; DO $$ BEGIN {} END $$", scripts(REVISION_6, "6"))
+    old_schema(REVISION_6, "6")
 }
 
 #[tokio::test]
@@ -243,7 +255,7 @@ async fn a_client_of_revision_5_keeps_its_leases_and_jobs_while_another_migrates
     connect(&owner).migrate().await.unwrap();
     admin.batch_execute("COMMIT").await.unwrap();
     let revision = admin.query_one("SELECT leasehold.revision()::text", &[]).await.unwrap();
-    assert_eq!(revision.get::<_, &str>(0), "(9,4,t)");
+    assert_eq!(revision.get::<_, &str>(0), "(10,4,t)");
     assert_eq!(leases.list("").await.unwrap()[0].token, lease.token());
     claimed.finish().await.unwrap();
     let batch = worker.next_batch(2).await.unwrap();
@@ -273,6 +285,8 @@ enum Schema {
     /// The one that the client installs.
     Own,
     Revision6,
+    /// The one that this release installs.
+    Current,
 }
 
 /// Starts the client of a release on a new database, and returns it with the database's URL.
@@ -285,9 +299,13 @@ async fn start(
     let url = server().database(&format!("{name}_{release}_{}", schema as u8), "").await;
     let mut command = old_client(release);
     command.arg(&url).arg(promise.as_secs().to_string());
-    if let Schema::Revision6 = schema {
-        client(&url).await.batch_execute(&revision_6()).await.unwrap();
-        command.arg("--no-migrate");
+    match schema {
+        Schema::Own => {}
+        Schema::Revision6 => {
+            client(&url).await.batch_execute(&revision_6()).await.unwrap();
+            command.arg("--no-migrate");
+        }
+        Schema::Current => drop(connect(&url).migrate().await.unwrap()),
     }
     let mut old = Process::spawn(&mut command);
     old.ask("acquire kept");
@@ -301,13 +319,123 @@ async fn the_latest_release_shares_leases_permits_and_jobs_with_this_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_latest_release_starts_on_the_current_revision() {
+    excludes_new_clients(LATEST, Schema::Current).await;
+    shares_its_queue(LATEST, Schema::Current).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn this_client_works_on_revision_9_beside_the_latest_release() {
+    let (mut old, url) = start("ninth", LATEST, Schema::Own, AMPLE).await;
+    let open = || connect(&url).timing(leasehold::grantor::Timing::new(LONG).unwrap());
+    let leases = open().await.unwrap();
+    let _lease = leases.holder("new", LONG).acquire("a").await.unwrap();
+    assert_eq!(old.ask("acquire a"), r#"Held { by: Some("new") }"#);
+    assert_eq!(leases.list("").await.unwrap().len(), 2);
+
+    let jobs = open().name_space("jobs").claims().await.unwrap();
+    assert_eq!(old.ask("push old"), OK);
+    jobs.worker("new", LONG).next().await.unwrap().finish().await.unwrap();
+    jobs.push("new", "").await.unwrap();
+    assert_eq!(["next", "finish new"].map(|line| old.ask(line)), ["new", OK]);
+    let admin = Session(client(&url).await);
+    assert_eq!(admin.get("SELECT leasehold.revision()").await, "(9,4,t)");
+}
+
+/// Statements that leave rows in every table, each with the first revision that accepts it.
+const ROWS: [(u32, &str); 4] = [
+    (
+        4,
+        "SELECT exchange('', n, 3600000000, 0, '{ask}', '{k}', ARRAY[md5(n::text)], '{ann}', '{t}', '{f}', NULL, NULL)
+            FROM generate_series(1, 2) n;
+        SELECT push('jobs', n::text, 'old') FROM generate_series(1, 2000) n;
+        SELECT exchange_claims(queue, 3, 3600000000, '{ask}', ARRAY[md5(queue)], '{ann}', '{t}', '{0}', '{NULL}')
+            FROM unnest('{jobs, empty}'::text[]) queue",
+    ),
+    (
+        5,
+        "SELECT rerun(space, key, 'new') FROM item WHERE claim IS NOT NULL;
+        INSERT INTO lease_value SELECT key, space, token, 1, 'value' FROM lease",
+    ),
+    (
+        7,
+        "INSERT INTO lapsed_claim VALUES (md5('')::uuid, 'jobs', '1', 1, 1);
+        INSERT INTO lease_slot_request SELECT id, 1 FROM waiter",
+    ),
+    (8, "INSERT INTO pending_refund SELECT space, token, md5('')::uuid, key FROM item WHERE claim IS NOT NULL"),
+];
+
+#[tokio::test]
+async fn a_migration_from_each_revision_keeps_all_rows() {
+    let schemas = [
+        (4, migration_of(SCHEMA_4)),
+        (5, old_schema(REVISION_5, "5")),
+        (6, revision_6()),
+        (7, old_schema(REVISION_7, "7")),
+        (8, old_schema(REVISION_8, "8")),
+        (9, migration_of(LATEST)),
+    ];
+    for (revision, schema) in schemas {
+        let url = server().database(&format!("from_{revision}"), "").await;
+        let admin = Session(client(&url).await);
+        admin.run(&schema).await;
+        admin.run("SET search_path = leasehold").await;
+        for (_, rows) in ROWS.iter().filter(|(since, _)| *since <= revision) {
+            admin.run(rows).await;
+        }
+        let tables = "SELECT tablename FROM pg_tables WHERE schemaname = 'leasehold'";
+        let mut before = Vec::new();
+        for table in admin.column(tables).await {
+            let query = format!("SELECT t::text FROM {table} t ORDER BY 1");
+            let rows = admin.column(&query).await;
+            assert!(!rows.is_empty(), "add a row to {table} of revision {revision}");
+            before.push((query, rows));
+        }
+
+        connect(&url).migrate().await.unwrap();
+        for (query, rows) in before {
+            assert_eq!(admin.column(&query).await, rows, "revision {revision}: {query}");
+        }
+        assert_eq!(admin.get("SELECT revision()").await, "(10,4,t)");
+    }
+}
+
+#[tokio::test]
+async fn a_logical_subscriber_that_is_migrated_first_keeps_replicating() {
+    let publisher = Server::start();
+    let subscriber = Server::start();
+    let source = Session(publisher.client().await);
+    let target = Session(subscriber.client().await);
+    for session in [&source, &target] {
+        session.run(&old_schema(REVISION_8, "8")).await;
+        session.run("SET search_path = leasehold; SET synchronous_commit = on").await;
+    }
+    source
+        .run("BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT rerun('', 'deferred', ''); COMMIT")
+        .await;
+    source.run("CREATE PUBLICATION jobs FOR TABLE item, follow_up").await;
+    let url = publisher.url();
+    target.run(&format!("CREATE SUBSCRIPTION jobs CONNECTION '{url}' PUBLICATION jobs")).await;
+    until(&target.0, "SELECT FROM follow_up").await;
+
+    // A job that the subscriber adds itself would collide with the publisher's.
+    connect(&subscriber.url()).migrate().await.unwrap();
+    assert_eq!(target.get("SELECT count(*) FROM item").await, "0");
+
+    connect(&url).migrate().await.unwrap();
+    source.run("SELECT push('', 'later', '')").await;
+    until(&target.0, "SELECT FROM item HAVING count(*) = 2").await;
+    until(&target.0, "SELECT FROM follow_up HAVING count(*) = 0").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn this_client_works_on_revision_7_and_a_migration_keeps_its_leases_waiters_and_jobs() {
     let owner = server().database("seventh", "").await;
     let admin = client(&owner).await;
     let role = format!(
         "ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC; CREATE ROLE seventh LOGIN PASSWORD '{PASSWORD}';"
     );
-    let sql = format!("CREATE SCHEMA leasehold; DO $$ BEGIN {} END $$;", scripts(REVISION_7, "7"));
+    let sql = old_schema(REVISION_7, "7");
     admin.batch_execute(&(role + &sql + &GRANTS.replace("app", "seventh"))).await.unwrap();
     let app = owner.replace("//postgres:", "//seventh:");
     let open = || connect(&app).timing(leasehold::grantor::Timing::new(LONG).unwrap());
@@ -342,7 +470,7 @@ async fn this_client_works_on_revision_7_and_a_migration_keeps_its_leases_waiter
     }
     // It does not wait for the open transaction.
     connect(&owner).migrate().await.unwrap();
-    until(&admin, "SELECT FROM leasehold.revision() WHERE revision = 9").await;
+    until(&admin, "SELECT FROM leasehold.revision() WHERE revision = 10").await;
     guard(&transaction, &lease).await.unwrap();
     transaction.commit().await.unwrap();
     let token = lease.token();
@@ -356,7 +484,7 @@ async fn this_client_works_on_revision_7_and_a_migration_keeps_its_leases_waiter
 async fn this_client_works_on_revision_8_and_a_migration_applies_its_deferred_reruns() {
     let url = server().database("eighth", "").await;
     let admin = client(&url).await;
-    let sql = String::from_utf8(old_client(LATEST).output().unwrap().stdout).unwrap();
+    let sql = old_schema(REVISION_8, "8");
     admin.batch_execute(&(sql + "SET search_path = leasehold")).await.unwrap();
     let open = || connect(&url).timing(leasehold::grantor::Timing::new(LONG).unwrap());
     let leases = open().await.unwrap();
@@ -469,7 +597,8 @@ async fn excludes_new_clients(release: &'static str, schema: Schema) {
     // The old client waits for new holders.
     let reader = new.shared("w").await.unwrap();
     // Before revision 7, a request passes the gate and then waits at a slot.
-    let place = if release == LATEST && matches!(schema, Schema::Own) { "gate" } else { "[0-9]" };
+    let place =
+        if release == LATEST && !matches!(schema, Schema::Revision6) { "gate" } else { "[0-9]" };
     for (line, held) in [
         ("await_permit p", Box::new(permit) as Box<dyn Send>),
         ("await_exclusive w", Box::new(reader)),

@@ -89,6 +89,7 @@ const FOLLOWED: &str = "SELECT add(), work(), rerun('', 'k', 'second')";
 const RETURNED: &str = "SELECT add(), work(3), lapse(3), work(), report('return', 1)";
 const RECLAIMED: &str = "SELECT add(), work(3), lapse(3), work()";
 const OWED: &str = "SELECT add(), work(3), lapse(3), work(), report('refund', 3)";
+const SMALL_QUEUE: &str = "INSERT INTO item VALUES ('z', 'unique', '', 0, 'infinity', 1, 1)";
 const CLAIMED_4: &str = "SELECT add(), send_4('ask')";
 
 pub(super) const CALLS: &[Call] = &[
@@ -230,4 +231,17 @@ pub(super) const CALLS: &[Call] = &[
     client(CLAIMED_4, "SELECT send_4('retry')", "ended"),
     client(CLAIMED_4, "SELECT send_4('bury')", "ended"),
     client("", "SELECT send_4('finish')", "over"),
+];
+
+/// The remaining paths on which a user's call compares an argument. Only the test of collations makes these calls.
+pub(super) const OTHER_COMPARISONS: &[Call] = &[
+    user(SMALL_QUEUE, "SELECT buried FROM figures('unique')", "1"),
+    user(SMALL_QUEUE, "SELECT of_key FROM buried('unique')", "z"),
+    user(SMALL_QUEUE, "SELECT of_key FROM buried_page('unique', 'k', 1)", "z"),
+    user(REVOKED, "SELECT revoke_lease('k', '', '2 hours')", "t"),
+    user(
+        "SELECT hold('unique'), add('unique')",
+        "DO $$ BEGIN PERFORM guard('unique', 0); EXCEPTION WHEN SQLSTATE 'LH001' THEN END $$",
+        "",
+    ),
 ];

@@ -5,9 +5,11 @@
 mod calls;
 
 use std::collections::BTreeSet;
+use std::process::Command;
 
-use self::calls::{CALLS, Call, Caller, EXEMPT, PREPARED};
+use self::calls::{CALLS, Call, Caller, EXEMPT, OTHER_COMPARISONS, PREPARED};
 use crate::session::{ISOLATION_LEVELS, Session, lease_message_kinds};
+use crate::support::{program, server};
 
 /// The limit for the rows and index entries that one call reads.
 const MAX_ROWS: i64 = 200;
@@ -193,6 +195,47 @@ async fn after_a_vacuum_that_left_empty_pages() {
 #[tokio::test]
 async fn with_fresh_statistics() {
     check(Statistics::Fresh).await;
+}
+
+/// "POSIX" conflicts with the collation of the columns as an ICU collation does, and every server has it.
+#[tokio::test]
+async fn with_arguments_of_another_collation() {
+    let [session] = open("reads_collated").await;
+    session.run(&format!("SELECT fill('', 3000); ANALYZE {TABLES}")).await;
+    let calls = CALLS.iter().chain(OTHER_COMPARISONS);
+    for call in calls.filter(|call| matches!(call.caller, Caller::User)) {
+        let sql = call.sql.replace("'k'", r#"'k' COLLATE "POSIX""#);
+        let sql = &*sql.replace("'unique'", r#"'unique' COLLATE "POSIX""#).leak();
+        assert_ne!(sql, call.sql);
+        for level in ISOLATION_LEVELS {
+            let plain = call.run(&session, level).await;
+            let Outcome { result, rows, pages } = Call { sql, ..*call }.run(&session, level).await;
+            assert_eq!(result, call.result, "{level}: {sql}");
+            assert!(rows < plain.rows + MAX_ROWS, "{rows} rows: {level}: {sql}");
+            assert!(pages < plain.pages + MAX_PAGES, "{pages} pages: {level}: {sql}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_listing_does_not_start_the_jit_compiler() {
+    let [session] = open("reads_jit").await;
+    session.run(&format!("SELECT fill('', 3000); ANALYZE {TABLES}")).await;
+    let url = server().url().replace("/postgres?", "/reads_jit?");
+    // A session logs its first attempt to load the compiler, even if none is installed.
+    let starts_jit = |query: &str| {
+        let settings = "SET jit = on; SET jit_above_cost = 50; SET client_min_messages = debug1";
+        let args = ["-X", "-d", &url, "-c", settings, "-c", query];
+        let output = Command::new(program("psql")).args(args).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stderr).contains("JIT provider")
+    };
+    let queries = [
+        "SELECT sum(token) FROM leasehold.lease",
+        "SELECT count(*) FROM leasehold.list_leases('', '%')",
+        "SELECT leasehold.digest_values('', '%')",
+    ];
+    assert_eq!(queries.map(starts_jit), [true, false, false]);
 }
 
 #[tokio::test]
