@@ -130,11 +130,13 @@ impl State {
     /// Replaces the timer.
     #[cold]
     fn set_timer(&mut self, timers: &Timers, tick: Option<u64>) {
-        if let Some(timer) = self.timer.take() {
-            timers.clear(timer);
-        }
+        let former = self.timer.take();
+        // Set the new one first, as a sweep that finds no timer does not visit the stripes.
         if let Some(tick) = tick {
             self.timer = Some(timers.set(tick, Waker::noop().clone()));
+        }
+        if let Some(former) = former {
+            timers.clear(former);
         }
     }
 }
@@ -242,6 +244,25 @@ mod tests {
         let timer = stripe.state.lock().timer;
         (10..10_000).for_each(set_and_cancel);
         assert!(timer.is_some() && stripe.state.lock().timer == timer);
+    }
+
+    #[test]
+    fn a_sweep_finds_a_timer_while_it_is_being_replaced() {
+        /// Does a sweep's first check when it is dropped, right after its timer was cleared.
+        struct Check(Arc<Timers>, mpsc::Sender<u64>);
+        impl Drop for Check {
+            fn drop(&mut self) {
+                self.1.send(self.0.next()).unwrap();
+            }
+        }
+        let (timers, _stripes, [stripe, _]) = stripes();
+        let timers = Arc::new(timers);
+        let (send, found) = mpsc::channel();
+        let check = Check(timers.clone(), send);
+        stripe.state.lock().timer = Some(timers.set(10, waker_fn(move || _ = &check)));
+        let _later = Entry::new(&stripe, &timers, 20, Waker::noop().clone(), &|| ());
+        stripe.make_timer_exact(&timers);
+        assert_eq!(found.try_recv(), Ok(20));
     }
 
     #[test]
