@@ -5,18 +5,41 @@
 //! | `an attempt at a job failed` | info | its worker returns an error, panics or loses its lease |
 //! | `a job was buried` | warn | that attempt was the last, or its error is permanent |
 //!
-//! They are always queued. Any caller of a queue may be the one that finds a lost claim, and a worker may have woken
+//! They are queued, never emitted inline. Any caller of a queue may be the one that finds a lost claim, and a worker may have woken
 //! others. Neither must wait for a subscriber.
 
 #[cfg(feature = "tracing")]
-use crate::threads::log;
+use crate::threads::log::{self, CLAIMS_TARGET as TARGET};
 
-/// The target of the events. Subscribers filter by it, so it does not follow the module's path.
-#[cfg(feature = "tracing")]
-const TARGET: &str = "leasehold::claims";
 /// Longer errors are cut off, which bounds the memory of a stalled log.
 #[cfg(feature = "tracing")]
 const MAX_ERROR_BYTES: usize = 4_096;
+
+/// Returns whether `tracing` has cached that no subscriber wants the event of a failed attempt.
+///
+/// `event_enabled!` would run the filters on each call. A per-layer filter would also apply its verdict to the
+/// thread's next event.
+#[cfg(feature = "tracing")]
+fn is_unwanted() -> bool {
+    use tracing::callsite::DefaultCallsite;
+    use tracing::{Level, Metadata, level_filters::LevelFilter, metadata::Kind};
+
+    static CALLSITE: DefaultCallsite = DefaultCallsite::new(&METADATA);
+    static METADATA: Metadata<'static> = tracing::metadata! {
+        name: "event",
+        target: TARGET,
+        level: Level::INFO,
+        fields: &["message", "queue", "key", "attempt", "error"],
+        callsite: &CALLSITE,
+        kind: Kind::EVENT,
+    };
+    // Without a subscriber, the crate `log` may get the event.
+    if !log::has_subscriber() {
+        return false;
+    }
+    // The first call of `interest` runs the filters.
+    LevelFilter::current() < Level::INFO || log::may_block() && CALLSITE.interest().is_never()
+}
 
 /// Emits the events of a failed attempt, with the feature `tracing`. The caller holds no lock.
 ///
@@ -32,6 +55,9 @@ pub fn failed_attempt(
 ) {
     #[cfg(feature = "tracing")]
     {
+        if !is_buried && is_unwanted() {
+            return;
+        }
         let queue = queue.map(str::to_owned);
         let key = key.map(str::to_owned);
         let mut end = error.len().min(MAX_ERROR_BYTES);

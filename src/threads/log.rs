@@ -32,6 +32,9 @@ pub(crate) const GRACE: Duration = Duration::from_millis(500);
 /// The target of the log's own event. Subscribers filter by it, so it does not follow the module's path.
 #[cfg(feature = "tracing")]
 const TARGET: &str = "leasehold::sync::log";
+/// The target of the events of job queues, which are the only [minor](enqueue_minor) ones.
+#[cfg(feature = "tracing")]
+pub(crate) const CLAIMS_TARGET: &str = "leasehold::claims";
 
 type Entry = Box<dyn FnOnce() + Send>;
 
@@ -155,6 +158,12 @@ pub(crate) fn is_background_thread() -> bool {
     MODE.get() == Mode::Queued
 }
 
+/// Returns whether the calling thread may wait for a subscriber now.
+#[cfg(feature = "tracing")]
+pub(crate) fn may_block() -> bool {
+    MODE.get() == Mode::Inline
+}
+
 /// Makes [`emit`] queue the events of the calling thread. Every thread that keeps deadlines calls this first.
 pub fn never_block() {
     MODE.set(Mode::Queued);
@@ -254,8 +263,9 @@ impl Drop for Forward {
 #[derive(Default)]
 struct Batch {
     entries: Vec<Entry>,
-    /// The number of entries that were dropped.
+    /// The number of entries that were dropped, other than minor events.
     dropped: u64,
+    dropped_minor: u64,
 }
 
 #[derive(Default)]
@@ -289,6 +299,8 @@ impl Log {
         }
         if batch.entries.len() < limit {
             batch.entries.push(entry);
+        } else if limit < CAPACITY {
+            batch.dropped_minor += 1;
         } else {
             batch.dropped += 1;
         }
@@ -297,12 +309,16 @@ impl Log {
     }
 
     fn write_batch(&self) {
-        let Batch { entries, dropped } = mem::take(&mut *self.batch.lock());
+        let Batch { entries, dropped, dropped_minor } = mem::take(&mut *self.batch.lock());
         for entry in entries {
             panics::catch(entry);
         }
         if dropped > 0 {
             report_dropped(dropped);
+        }
+        if dropped_minor > 0 {
+            #[cfg(feature = "tracing")]
+            report_dropped_minor(dropped_minor);
         }
     }
 }
@@ -312,6 +328,16 @@ fn report_dropped(dropped: u64) {
     tracing::warn!(target: TARGET, dropped, "the log was too slow, so events were dropped");
     if !has_subscriber() {
         write(&format!("the log was too slow, so {dropped} lines were dropped"));
+    }
+}
+
+/// Warns only a subscriber that would have got the events. A logger of the crate `log` is told at their own level.
+#[cfg(feature = "tracing")]
+fn report_dropped_minor(dropped: u64) {
+    if tracing::event_enabled!(target: CLAIMS_TARGET, tracing::Level::INFO) {
+        report_dropped(dropped);
+    } else {
+        tracing::info!(target: CLAIMS_TARGET, dropped, "the log was too slow, so events were dropped");
     }
 }
 

@@ -3,6 +3,7 @@
 
 extern crate support;
 
+mod attempts;
 mod host;
 mod paused;
 mod prometheus;
