@@ -69,7 +69,8 @@ fn advance<T: Send + Sync + 'static, K: Key>(pool: &Arc<Pool<T, K>>) {
         match take_step(pool, step, now) {
             ControlFlow::Continue(next) => end_step(pool, next),
             ControlFlow::Break(rest) => {
-                end_step(pool, Backstop::Due(now, rest));
+                // Not `now`, which is later than the start of this sweep: the sweeper would sleep for an interval.
+                end_step(pool, Backstop::Due(0, rest));
                 return pool.change(|state| set_timer(pool, state));
             }
         }

@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use leasehold::__log::never_block;
 use leasehold::claims::{Claims, PushOptions};
+use leasehold::clock::{Clock, ManualClock, TickRate};
 use leasehold::runner::{Job, Running};
 
 use super::{Executor, GRACE, HEAD_START, LATEST, Work, counts, hang};
 use crate::patterns::claims::Queue;
 use crate::support::channel::{Receiver, Sender, channel};
+use crate::support::erased::on_clock;
 use crate::support::hazards::{OnDrop, PATIENCE, Trap};
 use crate::support::schedules::full;
 use crate::support::{TERM, TICK, Task, World};
@@ -300,4 +302,41 @@ fn a_sweep_returns_a_bounded_number_of_jobs_and_the_deadline_holds() {
     queue.world.clock.advance(LATEST - HEAD_START - TICK);
     assert!(!queue.world.table.sweep(1).unwrap().more);
     assert_eq!(counts(reply.run().unwrap().unwrap()), [0, 0, count as u64, 0]);
+}
+
+/// Moves with each reading, as a real clock does during a sweep.
+struct Ticking(ManualClock);
+
+impl Clock for Ticking {
+    fn now(&self) -> u64 {
+        self.0.advance(TICK);
+        self.0.now()
+    }
+
+    fn rate(&self) -> TickRate {
+        self.0.rate()
+    }
+}
+
+#[test]
+fn the_sweeper_does_not_sleep_between_the_batches_of_a_shutdown() {
+    const JOBS: usize = 3_000;
+    let clock = ManualClock::new();
+    let table = on_clock(Ticking(clock.clone())).sweep_by_hand().build().unwrap();
+    let jobs = Claims::<u64, u64>::from(table.clone());
+    (0..JOBS as u64).for_each(|key| jobs.push(key, key).unwrap());
+    let mut executor = Executor::new(0);
+    let runner = jobs.runner("ann", TERM).concurrency(JOBS);
+    let running = runner.spawn_tasks(executor.spawner(), hang).unwrap();
+    while jobs.stats().claimed < JOBS {
+        executor.round();
+    }
+    let _reply = running.shutdown(GRACE);
+
+    for time in [GRACE, HEAD_START] {
+        clock.advance(time);
+        // The sweeper sleeps once a sweep reports no more work.
+        while table.sweep(1_000).unwrap().more {}
+    }
+    assert_eq!(jobs.stats().ready, JOBS);
 }
