@@ -11,9 +11,11 @@ use super::backoff::Backoff;
 use super::claim_cell::{AnyClaim, ClaimCell};
 use super::error_text::ErrorFormat;
 use super::job::Job;
-use super::pool::{Pool, Settings, Source};
 use super::report::Failure;
 use super::running::Running;
+use super::settings::Settings;
+use super::shared::SharedRunner;
+use super::source::Source;
 use super::supervisor::Supervisor;
 use super::worker::{Handler, Returned, Worker};
 use crate::key::Key;
@@ -52,7 +54,7 @@ pub struct Runner<T, K = String> {
     settings: Settings<K>,
     thread_settings: ThreadSettings,
     term_check: Result<(), AcquireError>,
-    /// Passes the pool's callback to the backend.
+    /// Passes the runner's callback to the backend.
     attach: Box<dyn FnOnce(Report<K>) + Send + Sync>,
 }
 
@@ -129,7 +131,7 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
         F: Future<Output = Result<(), E>> + Send + 'static,
         E: Display + 'static,
     {
-        let pool = self.into_pool(None)?;
+        let shared = self.into_shared(None)?;
         let (spawn, handler) = (Arc::new(spawn), Arc::new(handler));
         let spawn_supervisor = spawn.clone();
         let spawn_worker = move |mut worker: Worker<T, K>| {
@@ -137,8 +139,8 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
             spawn(Box::pin(async move { worker.run(handler, ErrorFormat::examine).await }));
             Ok(())
         };
-        spawn_supervisor(Box::pin(Supervisor::new(pool.clone()).run(Box::new(spawn_worker))));
-        Ok(Running(pool))
+        spawn_supervisor(Box::pin(Supervisor::new(shared.clone()).run(Box::new(spawn_worker))));
+        Ok(Running(shared))
     }
 
     /// Starts running a blocking handler on a pool of threads.
@@ -175,9 +177,9 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
         self.settings.check_clock()?;
         self.thread_settings.check().map_err(|reason| RunError::Invalid(reason.into()))?;
         let threads = ThreadSupervisor::new(self.thread_settings.clone());
-        let pool = self.into_pool(Some(threads.clone()))?;
+        let shared = self.into_shared(Some(threads.clone()))?;
         // Before the workers, which could take the last thread that the system allows.
-        pool.settings.time.clone().start_sweeper().map_err(refused)?;
+        shared.settings.time.clone().start_sweeper().map_err(refused)?;
         let employer = threads.clone();
         let spawn_worker = Box::new(move |mut worker: Worker<T, K>| {
             let handler = handler.clone();
@@ -187,9 +189,9 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
             });
             started.inspect_err(|error| employer.log_refusal(error))
         });
-        let policy = Box::pin(Supervisor::new(pool.clone()).run(spawn_worker));
+        let policy = Box::pin(Supervisor::new(shared.clone()).run(spawn_worker));
         threads.start("leasehold-runner", policy).map_err(refused)?;
-        Ok(Running(pool))
+        Ok(Running(shared))
     }
 
     /// Returns a runner for a custom [`Backend`] whose claims are granted by `leases` for `term`. The runner's timers
@@ -232,10 +234,10 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
         self
     }
 
-    fn into_pool(
+    fn into_shared(
         self,
         threads: Option<Arc<ThreadSupervisor>>,
-    ) -> Result<Arc<Pool<T, K>>, RunError> {
+    ) -> Result<Arc<SharedRunner<T, K>>, RunError> {
         let Backoff { min, max, .. } = self.settings.backoff;
         let invalid = match self.term_check {
             // The holder's margins take the other fifth.
@@ -247,9 +249,9 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
             _ if self.settings.concurrency == 0 => "the concurrency must be at least 1".to_owned(),
             _ if min > max => format!("the backoff starts at {min:?}, above its limit of {max:?}"),
             _ => {
-                let pool = Pool::new(self.source, self.settings, threads);
-                (self.attach)(pool.reporter());
-                return Ok(pool);
+                let shared = SharedRunner::new(self.source, self.settings, threads);
+                (self.attach)(shared.reporter());
+                return Ok(shared);
             }
         };
         Err(RunError::Invalid(invalid.into()))

@@ -43,15 +43,21 @@
 pub mod backend;
 mod backoff;
 mod backstop;
+mod backstop_step;
 mod builder;
 mod claim_cell;
 mod error_text;
 mod job;
-mod pool;
 mod renew_until;
 mod report;
 mod running;
+mod settings;
+mod shared;
+mod slot;
+mod source;
+mod state;
 mod supervisor;
+mod tally;
 mod waits;
 mod worker;
 

@@ -6,8 +6,8 @@ use core::time::Duration;
 use core::{fmt, mem};
 
 use super::backstop;
-use super::pool::Pool;
 use super::report::Summary;
+use super::shared::SharedRunner;
 use crate::key::Key;
 use crate::leases::Reply;
 use crate::sync::block_on::block_on;
@@ -92,13 +92,13 @@ impl fmt::Debug for Running {
     }
 }
 
-/// A [`Pool`] of any key and item type.
+/// A [`SharedRunner`] of any key and item type.
 pub(super) trait Control: Send + Sync {
     fn shutdown(self: Arc<Self>, grace: Duration);
     fn poll_done(&self, cx: &Context<'_>) -> Poll<Result<Summary, RunError>>;
 }
 
-impl<T: Send + Sync + 'static, K: Key> Control for Pool<T, K> {
+impl<T: Send + Sync + 'static, K: Key> Control for SharedRunner<T, K> {
     fn shutdown(self: Arc<Self>, grace: Duration) {
         // A timer waits for the next tick at least, which a manual clock may never reach.
         let deadline = if grace.is_zero() { Reply::new(async {}) } else { self.sleep(grace) };
