@@ -12,7 +12,7 @@ use super::groups::Group;
 #[derive(Default)]
 pub(super) struct WorkerLine {
     waiting: BTreeMap<u64, (Asker, Waker)>,
-    /// Worker numbers and tickets.
+    /// Worker numbers and tickets, for ending a worker. Nothing can end that of a runner.
     by_worker: BTreeSet<(u64, u64)>,
     /// The tickets of requests that fail when the queue is empty.
     until_empty: BTreeSet<u64>,
@@ -26,7 +26,9 @@ impl WorkerLine {
     #[inline]
     pub(super) fn join(&mut self, ticket: u64, asker: Asker, until_empty: bool, waker: Waker) {
         self.waiting.insert(ticket, (asker, waker));
-        self.by_worker.insert((asker.worker, ticket));
+        if !asker.is_runner {
+            self.by_worker.insert((asker.worker, ticket));
+        }
         if until_empty {
             self.until_empty.insert(ticket);
         }
@@ -35,15 +37,28 @@ impl WorkerLine {
     #[inline]
     pub(super) fn leave(&mut self, ticket: u64) -> Option<Waker> {
         let (asker, waker) = self.waiting.remove(&ticket)?;
-        self.by_worker.remove(&(asker.worker, ticket));
-        self.until_empty.remove(&ticket);
+        self.unindex(ticket, asker);
         Some(waker)
     }
 
     #[inline]
+    fn unindex(&mut self, ticket: u64, asker: Asker) {
+        if !asker.is_runner {
+            self.by_worker.remove(&(asker.worker, ticket));
+        }
+        self.until_empty.remove(&ticket);
+    }
+
+    #[inline]
     pub(super) fn pop(&mut self) -> Option<(u64, Asker, Waker)> {
-        let (&ticket, &(asker, _)) = self.waiting.first_key_value()?;
-        Some((ticket, asker, self.leave(ticket)?))
+        let (ticket, (asker, waker)) = self.waiting.pop_first()?;
+        self.unindex(ticket, asker);
+        Some((ticket, asker, waker))
+    }
+
+    #[inline]
+    pub(super) fn has_until_empty(&self) -> bool {
+        !self.until_empty.is_empty()
     }
 
     #[inline]

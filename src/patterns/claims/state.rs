@@ -177,25 +177,37 @@ impl<K: Key, T> State<K, T> {
         self.read = now;
         if self.backlog.has_delayed() {
             self.end_delays();
-            if !self.waiting.is_empty() {
+            if !self.waiting.is_empty() && self.backlog.has_ready() {
                 self.serve();
             }
         }
     }
 
-    /// Returns whether a change can end by just releasing the lock: nothing waits, and there is nothing to wake, drop, log
-    /// or schedule.
+    /// Returns whether a change can end by just releasing the lock: there is nothing to serve, wake, drop, log or schedule.
     #[inline(always)]
     pub(super) fn is_quiet(&self) -> bool {
-        // All are nearly always empty, so one branch is cheaper than five.
-        let is_idle = self.waiting.is_empty()
-            & self.producers.is_empty()
+        // All are nearly always empty, so one branch is cheaper than four.
+        let is_idle = self.producers.is_empty()
             & self.drains.is_empty()
             & self.wakes.is_empty()
             & self.replaced.is_empty();
         #[cfg(feature = "tracing")]
         let is_idle = is_idle & self.unlogged.is_empty();
-        is_idle && self.dues.first().is_none_or(|(due, _)| due >= self.timer.tick())
+        is_idle
+            && (self.waiting.is_empty() || self.must_workers_wait())
+            && self.dues.first().is_none_or(|(due, _)| due >= self.timer.tick())
+    }
+
+    /// Returns whether the waiting workers need neither an item, an error nor an earlier timer.
+    #[inline]
+    fn must_workers_wait(&self) -> bool {
+        if self.backlog.has_ready() || self.is_over() {
+            return false;
+        }
+        if self.backlog.has_delayed() {
+            return self.backlog.first_delay().is_some_and(|end| end >= self.timer.tick());
+        }
+        !self.waiting.has_until_empty() || self.len() > 0
     }
 
     /// Reserves ready items and free capacity for those that wait, and wakes those that have nothing to wait for.
@@ -368,5 +380,18 @@ mod tests {
             assert!(state.finish(ClaimId { entry, number }).is_some());
         }
         assert!(state.dues.first().is_none());
+    }
+
+    #[test]
+    fn a_waiting_worker_leaves_the_queue_quiet_until_an_item_is_ready() {
+        let mut state = State::<u64, ()>::new(TickRate::from_nanos(1_000).unwrap(), 5);
+        let asker =
+            Asker { worker: 1, term: 1, is_ended: false, is_panicking: false, is_runner: true };
+        assert!(state.ask(asker, false, &mut None, &mut Some(Waker::noop().clone())).is_err());
+        assert!(state.is_quiet());
+
+        let item = Arc::new(Item { key: 1, value: Arc::new(()), options: Default::default() });
+        assert!(state.push(&item, 1, None, &mut None, &Tickets::default()).is_ok());
+        assert!(!state.is_quiet());
     }
 }
