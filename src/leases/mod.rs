@@ -30,6 +30,7 @@ pub(crate) use common::shutdown::{Listener, Phase};
 pub(crate) use fast_path::acquire::STOPPED_AT;
 pub(crate) use remote::replies::Grants;
 pub(crate) use remote::scope::{Connection, Query, Scope, Shadow};
+pub(crate) use state::loss_alarm::{LossAlarm, LossAlarms};
 
 pub use api::acquire::Acquire;
 pub use api::acquire_all::{AcquireAll, AcquireArray};

@@ -17,6 +17,7 @@ mod permits;
 mod pool;
 mod reads;
 mod registry;
+mod runner;
 mod sessions;
 mod shards;
 mod support;

@@ -10,6 +10,7 @@ use crate::key::Key;
 use crate::leases::common::error::{AcquireError, Cause, RevokeError, Unreachable};
 use crate::leases::common::reply::Reply;
 use crate::leases::state::grant::{Grant, Place};
+use crate::leases::state::loss_alarm::LossAlarms;
 use crate::leases::state::seam::{Backend, Control, Locality, Options, Source, Turn};
 use crate::leases::state::unshared::Unshared;
 use crate::leases::state::{LeasesState, Tenure};
@@ -31,6 +32,11 @@ impl<K: Key> Leases<K> {
     /// Returns whether these leases are [unshared](Self::unshared).
     pub(crate) fn is_unshared(&self) -> bool {
         self.state().unshared.is_some()
+    }
+
+    /// Returns the alarms of these leases, if they are unshared.
+    pub(crate) fn loss_alarms(&self) -> Option<Arc<LossAlarms>> {
+        Some(self.state().unshared.as_ref()?.alarms.clone())
     }
 }
 

@@ -11,6 +11,7 @@ use crate::key::Key;
 use crate::leases::common::error::{Cause, Lost};
 use crate::leases::common::reply::Reply;
 use crate::leases::state::Tenure;
+use crate::leases::state::loss_alarm::LossAlarm;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::timers::Timebase;
 
@@ -137,6 +138,16 @@ impl<K: Key> Watch<K> {
     pub(crate) fn wake_when_over(&self, waker: &Waker) -> Option<Cause> {
         let cause = self.tenure.cause();
         cause.or_else(|| self.tenure.watch(&mut None, waker).cause())
+    }
+
+    /// See [`Tenure::set_alarm`].
+    pub(crate) fn set_alarm(&self, alarm: &LossAlarm) -> u64 {
+        self.tenure.set_alarm(alarm)
+    }
+
+    /// See [`Tenure::watch_for_alarm`].
+    pub(crate) fn watch_for_alarm(self) {
+        self.tenure.watch_for_alarm();
     }
 
     /// Revokes this lease, and no later one on the resource. The reply is ready when it is over.

@@ -5,6 +5,7 @@
 
 use core::time::Duration;
 
+use super::loss_alarm::AlarmNumber;
 use super::remote_grant::RemoteGrant;
 use crate::error::{Lost as TableLost, RenewError};
 use crate::id::{HolderId, Token};
@@ -76,6 +77,7 @@ const _: () = assert!(
 pub(crate) struct UnsharedGrant {
     pub(crate) token: Token,
     pub(crate) deadline: Deadline,
+    pub(crate) alarm: AlarmNumber,
 }
 
 /// The holder's side of a permit, or of a shared or exclusive lease.
@@ -158,6 +160,11 @@ impl Grant {
         } else {
             wrong_keeper()
         }
+    }
+
+    #[inline]
+    pub(super) fn alarm(&self) -> &AlarmNumber {
+        if let Self::Apart(Apart::Unshared(grant)) = self { &grant.alarm } else { wrong_keeper() }
     }
 }
 

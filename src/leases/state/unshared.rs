@@ -11,6 +11,7 @@
 use core::time::Duration;
 
 use super::grant::{Apart, Grant, Keeper, NotRenewed, UnsharedGrant};
+use super::loss_alarm::{AlarmNumber, LossAlarms};
 use crate::id::Token;
 use crate::leases::common::deadline::{Deadline, Epoch, Until};
 use crate::leases::common::error::Cause;
@@ -24,18 +25,25 @@ pub(crate) struct Unshared {
     epoch: Epoch,
     /// Why a lease has ended when its deadline has passed.
     expiry: Cause,
+    pub(crate) alarms: Arc<LossAlarms>,
 }
 
 impl Unshared {
     pub(crate) fn new(time: Arc<dyn Timebase>, expiry: Cause) -> Arc<Self> {
-        Arc::new(Self { epoch: Epoch(time.now()), time, expiry })
+        Arc::new(Self { epoch: Epoch(time.now()), time, expiry, alarms: LossAlarms::new() })
     }
 
     /// Grants a lease for `term` ticks from the tick `from` on.
     #[inline]
     pub(crate) fn grant(&self, token: Token, from: u64, term: u64) -> Grant {
         let deadline = Deadline::new(Until::at(self.epoch.time(from) + term));
-        Grant::Apart(Apart::Unshared(UnsharedGrant { token, deadline }))
+        Grant::Apart(Apart::Unshared(UnsharedGrant { token, deadline, alarm: AlarmNumber::none() }))
+    }
+
+    /// Returns the deadline of a lease as a tick of the clock.
+    #[inline]
+    pub(super) fn deadline(&self, lease: &Grant) -> u64 {
+        self.epoch.0.saturating_add(lease.unshared().load().time())
     }
 
     #[inline]

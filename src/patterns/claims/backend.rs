@@ -1,6 +1,7 @@
 //! The in-process queue as a backend of the runner.
 
 use core::future::{poll_fn, ready};
+use core::pin::Pin;
 use core::task::Poll;
 use core::time::Duration;
 
@@ -9,27 +10,35 @@ use super::entry;
 use super::worker::Worker;
 use crate::key::Key;
 use crate::leases::{Cause, Lease, Lost, Reply};
-use crate::patterns::next_error::NextError;
-use crate::patterns::runner::backend::{Backend, BackendClaim, Delivery, Outcome};
+use crate::patterns::runner::backend::{BackendClaim, Delivery, Outcome};
+use crate::patterns::runner::{Job, NextJob, NextOptions, into_job};
 
-/// Wraps a worker or a claim, to keep the backend methods off the public types.
-pub(super) struct InProcess<X>(pub(super) X);
-
-impl<K: Key, T: Send + Sync + 'static> Backend for InProcess<Worker<K, T>> {
-    type Key = K;
-    type Item = T;
-    type Claim = InProcess<Claim<K, T>>;
-
-    async fn next(&self, until_empty: bool) -> Result<Delivery<K, T, Self::Claim>, NextError> {
-        let next = self.0.next();
-        let claim = if until_empty { next.until_empty() } else { next }.await?;
-        let (attempt, last_error) = (claim.attempt(), claim.last_error().map(str::to_owned));
-        let delivery = Delivery::new(claim.key().clone(), claim.item(), InProcess(claim));
-        Ok(delivery.attempt(attempt, last_error.as_deref()))
+/// Returns a runner's request for a job.
+pub(super) fn next_job<K: Key, T: Send + Sync + 'static>(
+    worker: &Worker<K, T>,
+    options: NextOptions,
+) -> NextJob<T, K> {
+    let mut next = worker.next();
+    if options.until_empty {
+        next = next.until_empty();
     }
+    if !options.may_yield {
+        next = next.without_yielding();
+    }
+    Box::pin(poll_fn(move |cx| Pin::new(&mut next).poll(cx).map_ok(job_of)))
 }
 
-impl<K: Key, T: Send + Sync + 'static> BackendClaim for InProcess<Claim<K, T>> {
+fn job_of<K: Key, T: Send + Sync + 'static>(claim: Claim<K, T>) -> Job<T, K> {
+    let attempt = claim.attempt();
+    let last_error = claim.last_error().map(str::to_owned);
+    let delivery = Delivery::new(claim.key().clone(), claim.item(), InProcess(claim));
+    into_job(delivery.attempt(attempt, last_error.as_deref()))
+}
+
+/// Wraps a claim, to keep the backend methods off the public type.
+struct InProcess<K: Key, T>(Claim<K, T>);
+
+impl<K: Key, T: Send + Sync + 'static> BackendClaim for InProcess<K, T> {
     type LeaseKey = K;
 
     fn lease(&mut self) -> &mut Lease<K> {
@@ -76,5 +85,9 @@ fn give_back<K: Key, T: Send + Sync + 'static>(claim: Claim<K, T>) -> Reply<Resu
 }
 
 fn confirmed(ended: Result<(), Lost>) -> Reply<Result<(), String>> {
-    Reply::new(ready(ended.map_err(|lost| lost.to_string())))
+    match ended {
+        // This future has no size, so its box needs no allocation.
+        Ok(()) => Reply::new(poll_fn(|_| Poll::Ready(Ok(())))),
+        Err(lost) => Reply::new(ready(Err(lost.to_string()))),
+    }
 }

@@ -59,3 +59,6 @@ pub use next::{Next, NextBatch};
 pub use push::Push;
 pub use queue::Claims;
 pub use worker::Worker;
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod backend_tests;

@@ -166,6 +166,12 @@ impl<K: Key, T> Next<K, T> {
         self
     }
 
+    /// Keeps the request from yielding during a backlog, for a caller that polls it on a thread of its own.
+    pub(super) fn without_yielding(mut self) -> Self {
+        self.has_yielded = true;
+        self
+    }
+
     /// Blocks the thread until it has claimed an item.
     ///
     /// # Errors

@@ -4,7 +4,7 @@ use core::fmt;
 use core::hash::BuildHasher;
 use core::time::Duration;
 
-use super::backend::InProcess;
+use super::backend::next_job;
 use super::entry::{Entry, Failures, Item};
 use super::error::PushError;
 use super::item::{PushOptions, Stats, Unfinished};
@@ -267,7 +267,7 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// See [`runner`](crate::runner).
     pub fn runner(&self, name: impl Into<Arc<str>>, term: Duration) -> Runner<T, K> {
         let worker = Worker::new(self.shared().clone(), name.into(), term, true);
-        Runner::new(InProcess(worker), &self.shared().leases, term).in_process()
+        Runner::in_process(move |options| next_job(&worker, options), &self.shared().leases, term)
     }
 
     /// Creates a worker whose claims expire one `term` (the TTL) after their last renewal. Before a call that may take

@@ -153,12 +153,16 @@ fn withdraw_requests<T: Send + Sync + 'static, K: Key>(
     slots: Range<usize>,
 ) {
     let mut requests = Vec::new();
-    let backend = shared.change(|state| {
-        for slot in slots {
-            requests.extend(state.slots.get_mut(slot).and_then(|slot| slot.request.take()));
+    let mut backend = None;
+    shared.change(|state| {
+        for slot in slots.filter_map(|slot| state.slots.get(slot)) {
+            let mut parked = slot.link.request.lock();
+            // Its worker may exit once this lock is free. The request would then be the last owner of the backend, and of its jobs.
+            if parked.is_some() && backend.is_none() {
+                backend = state.backend.upgrade();
+            }
+            requests.extend(parked.take());
         }
-        // Their workers may exit from now on. A request would then be the last owner of the backend, and of its jobs.
-        if requests.is_empty() { None } else { state.backend.upgrade() }
     });
     for request in requests {
         panics::catch(|| drop(request));

@@ -8,14 +8,13 @@ use core::time::Duration;
 
 use super::backend::{Backend, Report};
 use super::backoff::Backoff;
-use super::claim_cell::{AnyClaim, ClaimCell};
 use super::error_text::ErrorFormat;
 use super::job::Job;
 use super::report::Failure;
 use super::running::Running;
 use super::settings::Settings;
 use super::shared::SharedRunner;
-use super::source::Source;
+use super::source::{NextJob, NextOptions, Source, into_job};
 use super::supervisor::Supervisor;
 use super::worker::{Handler, Returned, Worker};
 use crate::key::Key;
@@ -204,14 +203,29 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
         let (error_format, backend) = (backend.error_format(), Arc::new(backend));
         let attached = backend.clone();
         let attach = Box::new(move |report| attached.report_failures_to(report));
-        let source: Source<T, K> = Arc::new(move |until_empty| {
+        let source: Source<T, K> = Arc::new(move |options| {
             let backend = backend.clone();
-            Box::pin(async move {
-                let delivery = backend.next(until_empty).await?;
-                let share = |claim| Box::new(ClaimCell::new(claim)) as Box<dyn AnyClaim>;
-                Ok(Job(Arc::new(delivery.map_claim(share))))
-            })
+            Box::pin(async move { backend.next(options.until_empty).await.map(into_job) })
         });
+        let mut runner = Self::with_defaults(source, leases, term);
+        runner.settings.error_format = error_format;
+        runner.attach = attach;
+        runner
+    }
+
+    /// Returns a runner for the in-process queue.
+    pub(crate) fn in_process(
+        next: impl Fn(NextOptions) -> NextJob<T, K> + Send + Sync + 'static,
+        leases: &Leases<K>,
+        term: Duration,
+    ) -> Self {
+        let mut runner = Self::with_defaults(Arc::new(next), leases, term);
+        runner.settings.is_in_process = true;
+        runner.settings.loss_alarms = leases.loss_alarms();
+        runner
+    }
+
+    fn with_defaults<L: Key>(source: Source<T, K>, leases: &Leases<L>, term: Duration) -> Self {
         let (min, max) = (Duration::from_secs(1), Duration::from_secs(3600));
         let settings = Settings {
             term,
@@ -219,19 +233,14 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
             max_hung_threads: 64,
             backoff: Backoff { min, max, seed: leases.now() },
             until_empty: false,
-            error_format,
+            error_format: ErrorFormat::default(),
             on_failure: Box::new(|_| {}),
             time: leases.timebase().clone(),
             is_in_process: false,
+            loss_alarms: None,
         };
         let (thread_settings, term_check) = (ThreadSettings::new(), leases.check_term(term));
-        Self { source, settings, thread_settings, term_check, attach }
-    }
-
-    /// Tells the runner that its backend is the in-process queue.
-    pub(crate) fn in_process(mut self) -> Self {
-        self.settings.is_in_process = true;
-        self
+        Self { source, settings, thread_settings, term_check, attach: Box::new(drop) }
     }
 
     fn into_shared(

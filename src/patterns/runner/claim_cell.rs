@@ -19,7 +19,7 @@ use super::waits::Waits;
 use crate::id::Token;
 use crate::idle::{Phase, Relay};
 use crate::key::Key;
-use crate::leases::{Cause, Ended, Lost, Reply, Watch};
+use crate::leases::{Cause, Ended, LossAlarm, Lost, Reply, Watch};
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::{AtomicBool, Ordering};
 use crate::sync::stop_signal::StopSignal;
@@ -62,6 +62,10 @@ pub(super) trait AnyClaim: Send + Sync {
     fn confirmation_timeout(&self) -> Option<Duration>;
     /// Wakes `alarm` once the lease is revoked or has ended. The worker calls this before the handler starts.
     fn watch(&self, alarm: &Waker);
+    /// Stands in for [`watch`](Self::watch) on a lease that nothing can revoke. Returns the tick at which its term ends.
+    fn set_alarm(&self, alarm: &LossAlarm) -> u64;
+    /// Returns a call that starts to watch the lease for that alarm. Neither takes a lock of the cell.
+    fn prepare_watching(&self) -> Box<dyn FnOnce()>;
     /// Polls for the loss of the lease, for the supervisor. `overtime` starts the extra term of a handler that finished the job itself.
     /// If that raises the stop signal, it also returns the signal's wakers, which are user code.
     fn poll_lost(
@@ -92,7 +96,7 @@ pub(super) struct ClaimCell<C: BackendClaim> {
 
 struct Held<C: BackendClaim> {
     claim: C,
-    /// `None` before the worker has set the alarm, and while the supervisor polls it.
+    /// `None` until the worker or the supervisor watches the lease, and while the supervisor polls it.
     loss: Option<Loss<C::LeaseKey>>,
     requests: Option<Requests>,
 }
@@ -253,6 +257,15 @@ impl<C: BackendClaim> AnyClaim for ClaimCell<C> {
         if self.watch.cause().is_some() {
             alarm.wake_by_ref();
         }
+    }
+
+    fn set_alarm(&self, alarm: &LossAlarm) -> u64 {
+        self.watch.set_alarm(alarm)
+    }
+
+    fn prepare_watching(&self) -> Box<dyn FnOnce()> {
+        let watch = self.watch.clone();
+        Box::new(move || watch.watch_for_alarm())
     }
 
     fn poll_lost(

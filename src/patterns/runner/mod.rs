@@ -40,6 +40,7 @@
 //! A job that has used all its attempts is buried. Delivery is at least once, so make the handler idempotent, fence
 //! its writes with [`Job::token`], or publish its result with [`Job::on_finish`].
 
+mod alarm;
 pub mod backend;
 mod backoff;
 mod backstop;
@@ -47,9 +48,11 @@ mod backstop_step;
 mod builder;
 mod claim_cell;
 mod error_text;
+mod interrupts;
 mod job;
 mod renew_until;
 mod report;
+mod request;
 mod running;
 mod settings;
 mod shared;
@@ -66,5 +69,9 @@ pub use error_text::Permanent;
 pub use job::Job;
 pub use report::{Failure, Summary};
 pub use running::Running;
+pub(crate) use source::{NextJob, NextOptions, into_job};
 
 pub use crate::threads::RunError;
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+pub(crate) use shared::LOCKS_TAKEN;

@@ -5,6 +5,7 @@ use core::time::Duration;
 use super::backoff::Backoff;
 use super::error_text::ErrorFormat;
 use super::report::Failure;
+use crate::leases::LossAlarms;
 use crate::sync::std_arc::Arc;
 use crate::threads::RunError;
 use crate::timers::Timebase;
@@ -29,6 +30,8 @@ pub(super) struct Settings<K> {
     pub(super) time: Arc<dyn Timebase>,
     /// Claiming a ready job takes no round trip.
     pub(super) is_in_process: bool,
+    /// Is set if nothing else can revoke the queue's leases, so that jobs start [unwatched](super::alarm).
+    pub(super) loss_alarms: Option<Arc<LossAlarms>>,
 }
 
 impl<K> Settings<K> {

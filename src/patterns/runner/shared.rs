@@ -9,7 +9,7 @@
 //! *abandoned*. It exits as soon as it regains control, and its result is ignored. If the executor is blocked during a
 //! shutdown, the [backstop](super::backstop) stands in for the supervisor.
 //!
-//! The runner's lock is innermost: claims, wakers and callbacks are called only after releasing it.
+//! Claims, wakers and callbacks are called only after releasing the lock of the state.
 
 use core::mem;
 use core::pin::Pin;
@@ -53,6 +53,8 @@ impl<T: Send + Sync + 'static, K: Key> SharedRunner<T, K> {
     /// Runs `change` under the lock, then calls the wakers that it queued.
     #[inline]
     pub(super) fn change<R>(&self, change: impl FnOnce(&mut State<T, K>) -> R) -> R {
+        #[cfg(test)]
+        LOCKS_TAKEN.set(LOCKS_TAKEN.get() + 1);
         let mut state = self.state.lock();
         let result = change(&mut state);
         if !state.wakes.is_empty() {
@@ -77,29 +79,12 @@ impl<T: Send + Sync + 'static, K: Key> SharedRunner<T, K> {
         })
     }
 
-    /// Puts a job into a slot. Returns `false` if the runner has stopped or abandoned the worker meanwhile.
-    pub(super) fn begin_job(&self, slot: usize, job: &Job<T, K>) -> bool {
-        self.change(|state| {
-            if state.source.is_none() || state.slots[slot].is_abandoned {
-                return false;
-            }
-            state.slots[slot].job = Some(job.clone());
-            state.set_busy(slot, true);
-            state.peak = state.peak.max(state.busy);
-            // A task has grown the pool before its claim. Only a race of many claims leaves no spare worker.
-            if self.threads.is_some() || state.busy >= state.target {
-                state.grow_to(self.settings.workers_for(state.busy, self.threads.is_some()));
-            }
-            true
-        })
-    }
-
     /// Returns whether the workers are tasks, and the limit allows more than those that start at once.
     pub(super) fn grows_before_claims(&self) -> bool {
         self.threads.is_none() && self.settings.concurrency > PIPELINE_DEPTH
     }
 
-    /// Grows a pool of tasks as if one more were busy. That wakes the supervisor, so the worker must [yield](lifo).
+    /// Adds tasks as if one more were busy. That wakes the supervisor, so the worker must [yield](lifo).
     pub(super) fn grow_before_claim(&self, state: &mut State<T, K>) {
         if self.grows_before_claims() {
             state.grow_to(self.settings.workers_for(state.busy + 1, false));
@@ -123,7 +108,8 @@ impl<T: Send + Sync + 'static, K: Key> SharedRunner<T, K> {
         self.report_attempt(job, &tally);
     }
 
-    fn report_attempt(&self, job: &Job<T, K>, tally: &Tally) {
+    /// Reports an attempt if it has an error.
+    pub(super) fn report_attempt(&self, job: &Job<T, K>, tally: &Tally) {
         if let Tally::Failed(error) | Tally::Unconfirmed(error) = tally {
             self.report(Failure::Attempt { key: job.key(), attempt: job.attempt(), error });
         }
@@ -239,18 +225,10 @@ impl<T: Send + Sync + 'static, K: Key> SharedRunner<T, K> {
             panics::catch(|| drop(returned));
         }
     }
+}
 
-    /// Returns a waker that makes the supervisor check the lease in a slot.
-    pub(super) fn alarm(self: &Arc<Self>, slot: usize) -> Waker {
-        self.waker(move |shared| {
-            shared.change(|state| {
-                state.alarms.push(slot);
-                state.wake_supervisor();
-                if shared.threads.is_none() {
-                    // A task that revokes the job may block next. Then this worker is stranded instead of the supervisor.
-                    state.wakes.extend(state.slots.get_mut(slot).and_then(|it| it.waker.take()));
-                }
-            });
-        })
-    }
+#[cfg(test)]
+std::thread_local! {
+    /// How often this thread has locked the state of a runner.
+    pub(crate) static LOCKS_TAKEN: core::cell::Cell<u64> = const { core::cell::Cell::new(0) };
 }

@@ -118,6 +118,12 @@ impl<T, K> State<T, K> {
             && own.is_some_and(|own| self.active() == usize::from(!own.is_abandoned))
     }
 
+    /// Returns whether the worker in a slot must exit instead of claiming a job. That is final.
+    pub(super) fn is_dismissed(&self, slot: usize) -> bool {
+        let slot = &self.slots[slot];
+        self.source.is_none() || slot.is_abandoned || slot.is_retired
+    }
+
     pub(super) fn set_busy(&mut self, slot: usize, is_busy: bool) {
         let was_busy = mem::replace(&mut self.slots[slot].is_busy, is_busy);
         self.busy = self.busy + usize::from(is_busy) - usize::from(was_busy);
@@ -139,7 +145,7 @@ impl<T, K> State<T, K> {
     pub(super) fn stop(&mut self) -> Option<Source<T, K>> {
         // The supervisor first: if the caller blocks next, the task that it woke last may be stranded.
         self.wake_supervisor();
-        self.wakes.extend(self.slots.iter_mut().filter_map(|(_, slot)| slot.waker.take()));
+        self.wakes.extend(self.slots.iter_mut().filter_map(|(_, slot)| slot.disturb()));
         self.source.take()
     }
 
@@ -156,7 +162,7 @@ impl<T, K> State<T, K> {
         self.slots[slot].is_abandoned = true;
         self.abandoned += 1;
         self.set_busy(slot, false);
-        self.wakes.extend(self.slots[slot].waker.take());
+        self.wakes.extend(self.slots[slot].disturb());
         self.take_job(slot)
     }
 

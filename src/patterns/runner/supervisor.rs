@@ -11,6 +11,7 @@ use core::task::{Context, Poll, Waker};
 use std::io;
 use std::time::Instant;
 
+use super::alarm;
 use super::backend::Outcome;
 use super::backstop_step::Backstop;
 use super::claim_cell::Ending;
@@ -132,7 +133,7 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
                 let surplus = slots.len().saturating_sub(state.target);
                 for slot in slots.into_iter().filter(|slot| !slot.is_busy).take(surplus) {
                     slot.is_retired = true;
-                    state.wakes.extend(slot.waker.take());
+                    state.wakes.extend(slot.disturb());
                 }
             });
         }
@@ -152,7 +153,8 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
         let _no_subscriber = log::Forward::new();
         let shared = self.shared.clone();
         let Some(job) = shared.change(|state| state.slots.get(slot)?.job.clone()) else { return };
-        let (alarm, overtime) = (shared.alarm(slot), || shared.sleep(shared.settings.term));
+        let alarm = alarm::of_slot(&shared, slot);
+        let overtime = || shared.sleep(shared.settings.term);
         let (lost, stop_wakers) =
             job.claim().poll_lost(&mut Context::from_waker(&alarm), &overtime);
         shared.wake_later(stop_wakers);

@@ -3,6 +3,7 @@
 mod backlogs;
 mod blocked;
 mod faults;
+mod first_term;
 mod handlers;
 mod simulation;
 mod sweeper;

@@ -133,7 +133,8 @@ impl<K: Key> Tenure<K> {
         let is_awaited = must_send || former.is_awaited_by_readers();
         let _sent = is_awaited.then(|| OnDrop(|| self.finish_sending()));
 
-        // 2. Wake the futures that wait for the end.
+        // 2. Wake the futures that wait for the end. The alarm goes first, as their wakers may block.
+        self.ring_alarm(cause);
         if former.may_have_task() {
             self.clean_up();
         }

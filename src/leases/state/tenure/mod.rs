@@ -10,6 +10,7 @@
 //! | `watching` | wakers, and finding an expiry for them |
 //! | `idle` | long calls, and waits for an event |
 //! | `background` | the timers that renew a lease during those, where a distant deadline will not do |
+//! | `alarm` | the alarm that stands in for the watcher of a job's lease |
 //! | `end` | the cause, the release and the hand-over |
 //! | `accessors` | the state, the lease and the notes |
 //!
@@ -18,6 +19,7 @@
 //! No lock is held while a backend is called or the user's code runs: wakers, and the methods of keys.
 
 mod accessors;
+mod alarm;
 mod background;
 mod end;
 mod idle;
