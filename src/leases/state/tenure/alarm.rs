@@ -35,7 +35,7 @@ impl<K: Key> Tenure<K> {
     pub(super) fn ring_alarm(&self, cause: Cause) {
         match &self.holder.leases.unshared {
             Some(unshared) if cause != Cause::Released => {
-                unshared.alarms.ring(self.lease().alarm())
+                unshared.alarms.ring(self.lease().alarm());
             }
             _ => {}
         }
