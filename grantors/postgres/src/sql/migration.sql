@@ -114,7 +114,10 @@ BEGIN
 
     -- 6. Revision 8 left the reruns of SERIALIZABLE transactions to the workers. Apply them, without waiting for an open
     -- push or outlasting the statement's timeout. The workers apply any that remain.
-    IF EXISTS (SELECT FROM pg_subscription_rel s WHERE s.srrelid = '{schema}.item'::regclass) THEN
+    IF NOT has_table_privilege('pg_subscription_rel', 'SELECT') THEN
+        -- The administrator has hidden whether this is a subscriber.
+        RETURN;
+    ELSIF EXISTS (SELECT FROM pg_subscription_rel s WHERE s.srrelid = '{schema}.item'::regclass) THEN
         -- A logical subscriber gets these rows from its publisher. A duplicate key would stop the replication.
         RETURN;
     END IF;

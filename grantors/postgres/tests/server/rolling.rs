@@ -429,6 +429,18 @@ async fn a_logical_subscriber_that_is_migrated_first_keeps_replicating() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_migration_needs_no_access_to_the_subscriptions() {
+    let url = server().database("hardened", "").await;
+    let admin = Session(client(&url).await);
+    admin.run(&format!("CREATE ROLE hardened LOGIN PASSWORD '{PASSWORD}'")).await;
+    admin.run("GRANT CREATE ON DATABASE hardened TO hardened").await;
+    admin.run("REVOKE SELECT ON pg_subscription_rel FROM PUBLIC").await;
+
+    connect(&url.replace("//postgres:", "//hardened:")).migrate().await.unwrap();
+    assert_eq!(admin.get("SELECT revision FROM leasehold.revision()").await, "10");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn this_client_works_on_revision_7_and_a_migration_keeps_its_leases_waiters_and_jobs() {
     let owner = server().database("seventh", "").await;
     let admin = client(&owner).await;
