@@ -77,8 +77,8 @@ impl PushOptions {
     /// moves it. An item that another transaction has locked is replaced after that transaction ends. The latest item wins,
     /// and starts with no failed attempts.
     ///
-    /// The old item can be delivered again if its claim ends while a second rerun of the key is uncommitted, or if over
-    /// 1,000 claims with reruns end at once. The latest item still runs afterwards.
+    /// The old item can still be delivered if its claim or lock ends while another `rerun`, `remove` or `unbury` of the key
+    /// is uncommitted, or if over 1,000 claims with reruns end at once. The latest item still runs afterwards.
     #[must_use]
     pub const fn rerun(mut self) -> Self {
         self.rerun = true;
