@@ -8,23 +8,29 @@
 //! | none | prints the counts beside their limits |
 //! | `--check` | the same, and fails if a count is more than 2 % above its limit, or the compiler differs |
 //! | `--write` | makes the counts the limits |
+//! | `--only TEXT` | prints the counts of the operations with this in their names |
 //! | `--test` | runs each operation once, without valgrind |
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::fmt::Write as _;
 use std::future::poll_fn;
 use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::hint::black_box;
 use std::pin::{Pin, pin};
 use std::process::{Command, ExitCode};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use std::{env, fs, io};
 
+use async_executor::Executor;
 use foldhash::fast::FixedState;
+use futures_lite::future::yield_now;
 use leasehold::claims::Claims;
 use leasehold::clock::ManualClock;
+use leasehold::runner::Job;
 use leasehold::sessions::SessionToken;
 use leasehold::table::{HolderId, LeaseTable};
 use leasehold::{
@@ -128,6 +134,8 @@ const OPERATIONS: &[(&str, Run)] = &[
     ("map_update", map_update),
     ("permit_acquire_drop", permit_acquire_drop),
     ("claim_finish", claim_finish),
+    ("runner_backlog", runner_backlog),
+    ("runner_trickle", runner_trickle),
     ("session_renew", session_renew),
     ("session_with_renew", session_with_renew),
     ("session_upsert", session_upsert),
@@ -682,6 +690,46 @@ fn claim_finish(times: u64) {
     });
 }
 
+/// A backlog makes the queue yield by the clock. That stands still here, so that the machine's speed changes no count.
+fn runner_backlog(times: u64) {
+    let table = LeaseTable::<u64>::builder().clock(ManualClock::new()).sweep_by_hand().build();
+    through_runner(times, times.min(1_000), &table.expect("the settings are valid").into());
+}
+
+/// Each job goes to a waiting worker, so the queue never yields.
+fn runner_trickle(times: u64) {
+    through_runner(times, 1, &Claims::default());
+}
+
+/// Counts a job from its push to its end, with the executor's share. 32 tasks run on this thread, and a job yields once.
+///
+/// No other operation has this type of item, so the runner does not change what the compiler inlines there.
+fn through_runner(times: u64, batch: u64, jobs: &Claims<u64, [u64; 1]>) {
+    let executor = Arc::new(Executor::new());
+    let spawner = executor.clone();
+    let handler = async |job: Job<[u64; 1], u64>| {
+        yield_now().await;
+        black_box(job.item());
+        Ok::<_, Infallible>(())
+    };
+    let runner = jobs.runner("ann", TERM).concurrency(32);
+    let running = runner.spawn_tasks(move |task| spawner.spawn(task).detach(), handler);
+    let _running = running.expect("the settings are valid");
+
+    let mut keys = 0..;
+    let mut run_batch = |size| {
+        for key in keys.by_ref().take(size as usize) {
+            jobs.push(key, [key]).expect("a new key");
+        }
+        while executor.try_tick() {}
+    };
+    // The warm-up starts all workers.
+    let warm_up = 1_000;
+    run_batch(warm_up);
+    counted(times / batch, || run_batch(batch));
+    assert_eq!(jobs.metrics().finished, warm_up + times);
+}
+
 /// Runs an operation under valgrind, and returns how many instructions it takes.
 fn count(name: &str) -> io::Result<u64> {
     let output = Command::new("valgrind")
@@ -744,11 +792,18 @@ fn compare(compiler: &str, counts: &[(&str, u64)]) -> io::Result<bool> {
 fn median_count(name: &str) -> io::Result<u64> {
     let is_seeded = matches!(name, "claim_finish" | "lease_heartbeat" | "map_update")
         || matches!(name, "lease_scan_visit" | "lease_expiry" | "grant_release_aged")
+        || name.starts_with("runner_")
         || name.starts_with("session_");
     let runs = if is_seeded { 5 } else { 1 };
     let mut counts = (0..runs).map(|_| count(name)).collect::<io::Result<Vec<_>>>()?;
     counts.sort_unstable();
     Ok(counts[runs / 2])
+}
+
+/// Counts the operations that have `text` in their names.
+fn counts_of(text: &str) -> io::Result<Vec<(&'static str, u64)>> {
+    let selected = OPERATIONS.iter().filter(|(name, _)| name.contains(text));
+    selected.map(|&(name, _)| Ok((name, median_count(name)?))).collect()
 }
 
 fn main() -> io::Result<ExitCode> {
@@ -763,16 +818,20 @@ fn main() -> io::Result<ExitCode> {
         [] if Command::new("valgrind").arg("--version").output().is_err() => {
             println!("Nothing is counted without valgrind.");
         }
+        ["--only", text] => _ = compare(&compiler()?, &counts_of(text)?)?,
         [] | ["--check" | "--write"] => {
-            let counts = OPERATIONS.iter().map(|&(name, _)| Ok((name, median_count(name)?)));
-            let counts: Vec<_> = counts.collect::<io::Result<_>>()?;
+            let counts = counts_of("")?;
             if arguments == ["--write"] {
                 write(&compiler()?, &counts)?;
             } else if !compare(&compiler()?, &counts)? && arguments == ["--check"] {
                 return Ok(ExitCode::FAILURE);
             }
         }
-        _ => return Err(io::Error::other("the options are --check, --write and --test")),
+        _ => {
+            return Err(io::Error::other(
+                "the options are --check, --write, --only TEXT and --test",
+            ));
+        }
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -14,7 +14,7 @@ use crate::measure::Pace;
 use crate::report::Report;
 use crate::{
     actors, busy, calls, cells, claims, convoy, growth, handover, held, lapse, lasting, million,
-    one_off, permits, pool, requests, session_values, tail, turnover, values,
+    one_off, permits, pool, requests, runner, session_values, tail, turnover, values,
 };
 
 /// Tells a child process the file of its group. It has the arguments of its parent.
@@ -50,6 +50,7 @@ pub(crate) const GROUPS: &[Group] = &[
     Group::plain("values.rs", values::values),
     Group::plain("session_values.rs", session_values::session_values),
     Group::plain("pool.rs", pool::pool),
+    Group::plain("runner/mod.rs", runner::jobs),
     Group::plain("million.rs", million::idle_leases),
     Group::on_traces("keyed/guarded.rs", |report, pace, traces| {
         guarded::guarded(report, pace, traces);

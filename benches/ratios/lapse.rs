@@ -4,7 +4,6 @@
 
 use std::hint::black_box;
 use std::process::Command;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
@@ -13,7 +12,8 @@ use cpu_time::ProcessTime;
 use leasehold::Sessions;
 use leasehold::table::{HolderId, LeaseTable};
 
-use crate::measure::{Figure, Pace};
+use crate::lateness;
+use crate::measure::{Figure, Pace, order};
 use crate::memory::peak_kib;
 use crate::report::Report;
 
@@ -24,21 +24,27 @@ const LOADS: [Load; 2] = [Load::Steady, Load::Flood(64)];
 const RATE: f64 = 400_000.0;
 const INTERVAL: Duration = Duration::from_millis(1);
 
-/// The number of expiries that were reported, or whose values were dropped.
-static EXPIRED: AtomicU64 = AtomicU64::new(0);
-
-fn count_expiry() {
-    // Relaxed: it publishes nothing.
-    EXPIRED.fetch_add(1, Ordering::Relaxed);
+/// Returns a new key, whose upper half is its deadline. A table has no values that could carry it.
+fn new_key(number: u64, ttl: Duration) -> u128 {
+    u128::from(lateness::deadline(ttl)) << 64 | u128::from(fastrand::Rng::with_seed(number).u64(..))
 }
 
-/// A value of `WORDS` words that counts its drop.
+fn deadline_of(key: u128) -> u64 {
+    (key >> 64) as u64
+}
+
+/// A value of `WORDS` words that records how late it is dropped.
 struct Value<const WORDS: usize>([u64; WORDS]);
+
+impl<const WORDS: usize> Value<WORDS> {
+    fn of(key: u128) -> Self {
+        Self([deadline_of(key); WORDS])
+    }
+}
 
 impl<const WORDS: usize> Drop for Value<WORDS> {
     fn drop(&mut self) {
-        black_box(self.0);
-        count_expiry();
+        lateness::record(black_box(self.0)[0]);
     }
 }
 
@@ -72,7 +78,7 @@ impl Load {
     }
 
     fn run(self, keys: u64, insert: &Insert) {
-        let insert = |number| insert(fastrand::Rng::with_seed(number).u128(..));
+        let insert = |number| insert(new_key(number, self.ttl()));
         match self {
             Self::Steady => {
                 let began = Instant::now();
@@ -100,15 +106,38 @@ enum Store {
     /// `Sessions` without a receiver.
     Dropped,
     Received,
-    /// A table with a listener, and a retention of a tenth of the TTL.
-    Listener,
+    /// A table with a listener, and the default retention.
+    Table,
+    /// The same, with a retention of half the TTL, and of a tenth.
+    HalfRetention,
+    TenthRetention,
     HeapsOfValues,
     HeapsOfHolders,
 }
 
+/// Our stores with their names in the cells, by the peer whose runs they share.
+const CONTESTS: [(Store, &[(&str, Store)]); 2] = [
+    (Store::HeapsOfValues, &[("sessions", Store::Dropped), ("sessions_received", Store::Received)]),
+    (
+        Store::HeapsOfHolders,
+        &[
+            ("table", Store::Table),
+            ("table_half", Store::HalfRetention),
+            ("table_tenth", Store::TenthRetention),
+        ],
+    ),
+];
+
 impl Store {
-    const ALL: [Self; 5] =
-        [Self::Dropped, Self::Received, Self::Listener, Self::HeapsOfValues, Self::HeapsOfHolders];
+    const ALL: [Self; 7] = [
+        Self::Dropped,
+        Self::Received,
+        Self::Table,
+        Self::HalfRetention,
+        Self::TenthRetention,
+        Self::HeapsOfValues,
+        Self::HeapsOfHolders,
+    ];
 
     fn start(self, ttl: Duration) -> Insert {
         match self {
@@ -118,18 +147,25 @@ impl Store {
                     let mut expired = sessions.expired();
                     thread::spawn(move || expired.iter().for_each(drop));
                 }
-                Box::new(move |key| assert!(sessions.try_insert(key, Value([0; 4]), ttl).is_ok()))
+                Box::new(move |key| assert!(sessions.try_insert(key, Value::of(key), ttl).is_ok()))
             }
-            Self::Listener => {
-                let builder = LeaseTable::<u128>::builder().retention(ttl / 10);
-                let table = builder.listener(|_| count_expiry()).build().unwrap();
-                let holder = HolderId::mint();
-                Box::new(move |key| _ = table.try_acquire(&key, holder, ttl).unwrap().into_grant())
-            }
+            Self::Table => start_table(ttl, None),
+            Self::HalfRetention => start_table(ttl, Some(ttl / 2)),
+            Self::TenthRetention => start_table(ttl, Some(ttl / 10)),
             Self::HeapsOfValues => start_heaps::<4>(ttl),
             Self::HeapsOfHolders => start_heaps::<1>(ttl),
         }
     }
+}
+
+fn start_table(ttl: Duration, retention: Option<Duration>) -> Insert {
+    let mut builder = LeaseTable::<u128>::builder();
+    if let Some(retention) = retention {
+        builder = builder.retention(retention);
+    }
+    let table = builder.listener(|event| lateness::record(deadline_of(event.key))).build().unwrap();
+    let holder = HolderId::mint();
+    Box::new(move |key| _ = table.try_acquire(&key, holder, ttl).unwrap().into_grant())
 }
 
 fn start_heaps<const WORDS: usize>(ttl: Duration) -> Insert {
@@ -140,32 +176,46 @@ fn start_heaps<const WORDS: usize>(ttl: Duration) -> Insert {
             heaps.sweep();
         }
     });
-    Box::new(move |key| _ = heaps.insert(key, Value([0; WORDS]), ttl))
+    Box::new(move |key| _ = heaps.insert(key, Value::<WORDS>::of(key), ttl))
 }
 
-/// What a child prints: its CPU time per key, its peak memory, and how late its last expiry was.
-const METRICS: [(&str, &str); 3] = [("cpu", "ns"), ("peak", "mib"), ("late", "ms")];
+/// What a child prints: its CPU time per key, its peak memory, and two percentiles of the lateness.
+const METRICS: [(&str, &str); 4] = [("cpu", "ns"), ("peak", "mib"), ("p50", "ns"), ("p99", "ns")];
 
 pub(crate) fn lapses(report: &Report, pace: Pace) {
     if !cfg!(target_os = "linux") {
         return println!("# lapse_*: skipped, because the peak is read from /proc");
     }
-    for (index, load) in LOADS.into_iter().enumerate() {
-        for (name, ours, peer) in [
-            ("dropped", Store::Dropped, Store::HeapsOfValues),
-            ("received", Store::Received, Store::HeapsOfValues),
-            ("listener", Store::Listener, Store::HeapsOfHolders),
-        ] {
-            let cell = |metric| format!("lapse_{}_{name}/{metric}", load.name());
-            if !METRICS.iter().any(|(metric, _)| report.wants(&cell(metric))) {
-                continue;
-            }
-            let round = |_| [ours, peer].map(|store| run_child(index, store, load.keys(pace)));
-            let rounds = Vec::from_iter((0..pace.long_rounds()).map(round));
-            for (at, (metric, unit)) in METRICS.iter().enumerate() {
-                let side = |side: usize| Vec::from_iter(rounds.iter().map(|round| round[side][at]));
-                report.amounts(&cell(metric), unit, Figure::of(&side(0), &side(1)));
-            }
+    for load in 0..LOADS.len() {
+        for (peer, ours) in CONTESTS {
+            compare(report, pace, load, peer, ours);
+        }
+    }
+}
+
+/// Runs the selected stores and their peer in turn, under the load with this index.
+fn compare(report: &Report, pace: Pace, load: usize, peer: Store, ours: &[(&str, Store)]) {
+    let cell = |name: &str, metric: &str| format!("lapse_{name}_{}/{metric}", LOADS[load].name());
+    let is_wanted = |name| METRICS.iter().any(|(metric, _)| report.wants(&cell(name, metric)));
+    let (names, mut stores): (Vec<_>, Vec<_>) =
+        ours.iter().copied().filter(|(name, _)| is_wanted(*name)).unzip();
+    if names.is_empty() {
+        return;
+    }
+    stores.push(peer);
+
+    let mut runs = vec![Vec::new(); stores.len()];
+    for round in 0..pace.long_rounds() {
+        for side in order(stores.len(), round as u64) {
+            runs[side].push(run_child(load, stores[side], LOADS[load].keys(pace)));
+        }
+    }
+    let peer_runs = runs.pop().expect("the peer is the last side");
+    for (name, our_runs) in names.iter().zip(&runs) {
+        for (at, (metric, unit)) in METRICS.iter().enumerate() {
+            let values = |runs: &[Vec<f64>]| Vec::from_iter(runs.iter().map(|run| run[at]));
+            let figure = Figure::of(&values(our_runs), &values(&peer_runs));
+            report.amounts(&cell(name, metric), unit, figure);
         }
     }
 }
@@ -189,14 +239,12 @@ pub(crate) fn run_if_child() {
     let cpu = ProcessTime::now();
     load.run(keys, &insert);
     let last_deadline = Instant::now() + load.ttl();
-    // Relaxed: as in `count_expiry`.
-    while EXPIRED.load(Ordering::Relaxed) < keys {
+    while lateness::recorded() < keys {
         assert!(last_deadline.elapsed().as_secs() < 60, "expiries are missing");
         thread::sleep(INTERVAL);
     }
-    let late = last_deadline.elapsed().div_duration_f64(Duration::from_millis(1));
-    // The loop above polls, so it resolves only milliseconds. A baseline near zero would make the ratio arbitrary.
-    let late = late.round().max(1.0);
-    println!("{} {} {late}", cpu.elapsed().as_nanos() / u128::from(keys), peak_kib() >> 10);
+    let cpu = cpu.elapsed().as_nanos() / u128::from(keys);
+    let [p50, p99] = [0.5, 0.99].map(lateness::quantile);
+    println!("{cpu} {} {p50} {p99}", peak_kib() >> 10);
     std::process::exit(0);
 }

@@ -59,7 +59,7 @@ impl Pace {
         replayed: 150_000,
         contended: 20_000,
         held: 30_000,
-        timeout: Duration::from_secs(120),
+        timeout: Duration::from_secs(180),
         ..Self::FULL
     };
     pub(crate) const QUICK: Self = Self {
@@ -160,6 +160,20 @@ impl Figure {
         let reference = quantile(&mut reference.to_vec(), 0.5);
         Self { ours: ratio * reference, reference, ratio }
     }
+
+    /// Returns the geometric mean of several workloads.
+    pub(crate) fn mean(parts: &[Self]) -> Self {
+        Self {
+            ours: geometric_mean(parts.iter().map(|part| part.ours)),
+            reference: geometric_mean(parts.iter().map(|part| part.reference)),
+            ratio: geometric_mean(parts.iter().map(|part| part.ratio)),
+        }
+    }
+}
+
+pub(crate) fn geometric_mean(values: impl ExactSizeIterator<Item = f64>) -> f64 {
+    let count = values.len() as f64;
+    (values.map(f64::ln).sum::<f64>() / count).exp()
 }
 
 /// Measures all sides and compares the first with each of the others, in their order.

@@ -83,6 +83,7 @@ fn from_tasks(report: &Report, pace: Pace, tasks: u64, work: Duration) {
     if !cells.iter().any(|cell| report.wants(cell)) {
         return;
     }
+    // The workers are not pinned: the threads that they start would inherit their CPU.
     let mut runtime = Builder::new_multi_thread();
     let runtime = runtime.worker_threads(2).max_blocking_threads(THREADS.get()).build();
     let callers =

@@ -24,12 +24,16 @@ impl Report {
 
     /// Prints a cell that compares two times, with the 99.9th percentiles of the waits in nanoseconds.
     pub(crate) fn times_and_waits(&self, name: &str, figure: Figure, waits: Option<[f64; 2]>) {
-        let Figure { ours, reference, ratio } = figure;
-        let mut fields = format!("ours_ns {ours:.2} ref_ns {reference:.2} ratio {ratio:.3}");
+        let mut fields = time_fields(figure);
         if let Some([ours, reference]) = waits {
             fields += &format!(" ours_p999_ns {ours:.0} ref_p999_ns {reference:.0}");
         }
         self.cell(name, &fields);
+    }
+
+    /// Prints a cell that compares two times, and names the peer that was the fastest.
+    pub(crate) fn times_and_peer(&self, name: &str, figure: Figure, peer: &str) {
+        self.cell(name, &format!("{} peer {peer}", time_fields(figure)));
     }
 
     /// Prints a cell that compares two amounts.
@@ -51,4 +55,8 @@ impl Report {
             println!("cell {name} {fields}");
         }
     }
+}
+
+fn time_fields(Figure { ours, reference, ratio }: Figure) -> String {
+    format!("ours_ns {ours:.2} ref_ns {reference:.2} ratio {ratio:.3}")
 }

@@ -7,6 +7,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
 use async_singleflight::Group;
+use bench_support::cpus::pinned_workers;
 use bench_support::leases::{Keys, TERM, key};
 use bench_support::threads::together;
 use dashmap::DashMap;
@@ -213,8 +214,8 @@ impl Actors for Kameo {
 
 fn runtime(threads: usize) -> Runtime {
     let mut builder =
-        if threads == 1 { Builder::new_current_thread() } else { Builder::new_multi_thread() };
-    builder.worker_threads(threads).build().expect("the threads can be started")
+        if threads == 1 { Builder::new_current_thread() } else { pinned_workers(threads) };
+    builder.build().expect("the threads can be started")
 }
 
 fn actor_calls(threads: usize, pace: Pace) -> Vec<(&'static str, Figure)> {

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use leasehold::Leases;
 use parking_lot::MutexGuard;
 
+use crate::cpus::pin;
 use crate::leases::TERM;
 
 /// How long a thread holds the resource: long enough that the other thread has parked.
@@ -43,6 +44,7 @@ fn to_and_fro<G>(acquire: impl Fn(usize) -> G + Sync, release: impl Fn(G) + Sync
     let (start, released) = (Instant::now(), AtomicU64::new(0));
     let now = || start.elapsed().as_nanos() as u64;
     let run = |me: usize| {
+        let _pinned = pin(me, 2);
         let mut took = Vec::with_capacity(TURNS);
         for _ in 0..TURNS {
             let held = acquire(me);

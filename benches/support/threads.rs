@@ -4,6 +4,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::cpus::pin;
+
 /// Repeats an operation on this thread, and returns how long that took.
 pub fn alone(operations: u64, operation: &mut impl FnMut()) -> Duration {
     repeat(operations, &Gate::new(1), operation).length()
@@ -17,7 +19,10 @@ pub fn together<F: FnMut()>(
     operation_of: impl Fn(usize) -> F + Sync,
 ) -> Duration {
     let gate = Gate::new(threads);
-    let run = |thread| repeat(operations, &gate, &mut operation_of(thread));
+    let run = |thread| {
+        let _pinned = pin(thread, threads);
+        repeat(operations, &gate, &mut operation_of(thread))
+    };
     let all = thread::scope(|scope| {
         let run = &run;
         let others: Vec<_> = (1..threads).map(|thread| scope.spawn(move || run(thread))).collect();

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use crate::measure::Figure;
+use crate::measure::{Figure, geometric_mean};
 use crate::report::Report;
 use crate::svg::{BLUE, FAINT, INK, ORANGE, Stroke, Svg, Text};
 
@@ -33,16 +33,11 @@ pub(crate) struct Bar {
 impl Bar {
     /// Returns the geometric mean of workloads, each of which has its own fastest peer.
     pub(super) fn mean(label: String, parts: &[Self]) -> Self {
-        let mean = |value: &dyn Fn(&Self) -> f64| {
-            (parts.iter().map(|part| value(part).ln()).sum::<f64>() / parts.len() as f64).exp()
-        };
-        let figure = Figure {
-            ours: mean(&|part| part.figure.ours),
-            reference: mean(&|part| part.figure.reference),
-            ratio: mean(&|part| part.figure.ratio),
-        };
+        let figure = Figure::mean(&Vec::from_iter(parts.iter().map(|part| part.figure)));
         // A wait below the clock's resolution would make the mean zero.
-        let wait = |side: usize| mean(&|part| part.waits.map_or(1e3, |it| it[side].max(1e3)));
+        let wait = |side: usize| {
+            geometric_mean(parts.iter().map(|part| part.waits.map_or(1e3, |it| it[side].max(1e3))))
+        };
         let is_unanimous = parts.iter().all(|part| part.peer == parts[0].peer);
         let peer = if is_unanimous { parts[0].peer } else { "best of each" };
         Self { label, figure, peer, waits: parts[0].waits.map(|_| [0, 1].map(wait)) }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::thread;
 
+use bench_support::cpus::pin;
 use bench_support::leases::key;
 use bench_support::locks::{Lock, keyed_lock};
 use lockable::LockPool;
@@ -84,6 +85,7 @@ impl Workers {
 fn threads(lock: Lock, count: usize, nanos: u32, backlog: &Backlog) -> Sample {
     let lock = lock.build::<u64>(count);
     let work = |thread| {
+        let _pinned = pin(thread, count);
         let mut waits = Vec::new();
         while let Some(batch) = backlog.take() {
             for key in batch {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io, thread};
 
+use bench_support::cpus::pin;
 use bench_support::leases::key;
 use bench_support::locks::{Lock, Script};
 use bench_support::threads::Gate;
@@ -119,7 +120,8 @@ pub(super) fn traces(
     (scenario, shapes): Scenario,
 ) -> Option<Row> {
     let workload = format!("keyed_traces_{scenario}");
-    if !is_selected(report, &workload) {
+    let typical = format!("keyed_typical_{scenario}");
+    if !is_selected(report, &workload) && !is_selected(report, &typical) {
         return None;
     }
     let mut parts = [const { Vec::new() }; Lock::OURS.len()];
@@ -131,6 +133,10 @@ pub(super) fn traces(
                 parts.iter_mut().zip(row).for_each(|(bars, bar)| bars.push(bar));
             }
         }
+    }
+    // A mean has no single peer, so the README quotes the first workload: integer keys, with one request in flight.
+    for (bars, lock) in parts.iter().zip(Lock::OURS) {
+        report.times_and_peer(&cell_name(&typical, lock), bars[0].figure, bars[0].peer);
     }
     let means = parts.map(|bars| Bar::mean(workload.clone(), &bars));
     for (mean, lock) in means.iter().zip(Lock::OURS) {
@@ -161,8 +167,12 @@ fn compare<K: BenchKey>(
 /// Replays the scripts on a new lock, one thread each, so that the time includes the lock's growth.
 fn nanos_per_request<K: BenchKey>(lock: Lock, scripts: &[Script<K>]) -> f64 {
     let (lock, gate) = (&*lock.build(scripts.len()), &Gate::new(scripts.len()));
+    let replay = |thread, script| {
+        let _pinned = pin(thread, scripts.len());
+        lock.replay(thread, script, gate)
+    };
     let time: Duration = thread::scope(|scope| {
-        let spawn = |(thread, script)| scope.spawn(move || lock.replay(thread, script, gate));
+        let spawn = |(thread, script)| scope.spawn(move || replay(thread, script));
         let threads: Vec<_> = scripts.iter().enumerate().map(spawn).collect();
         threads.into_iter().map(|thread| thread.join().expect("a measured thread")).sum()
     });

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bench_support::cpus::pinned_workers;
 use dashmap::DashMap;
 use foldhash::fast::RandomState;
 use leasehold::{Ends, Holder, KeyedLock, Leases};
 use lockable::LockPool;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Runtime;
 use tokio::task::yield_now;
 use tokio::time::timeout;
 
@@ -144,7 +145,7 @@ impl AsyncLock for Mutexes {
 }
 
 pub(super) fn runtime(threads: usize) -> Runtime {
-    Builder::new_multi_thread().worker_threads(threads).enable_time().build().expect("threads")
+    pinned_workers(threads).enable_time().build().expect("threads")
 }
 
 /// Times the tasks while they work off a backlog.

@@ -8,6 +8,8 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
 use std::{hint, thread};
 
+use bench_support::cpus::pin;
+
 use super::kinds::{KINDS, Request, key};
 use crate::measure::{Figure, Pace};
 use crate::report::Report;
@@ -81,10 +83,11 @@ fn work(
     done: &Sender<Duration>,
 ) {
     for Order { seat, requests } in orders {
+        let _pinned = pin(seat, 2);
         // Relaxed, both: the count only makes the two threads start together.
         let both = (arrived.fetch_add(1, Ordering::Relaxed) | 1) + 1;
         while arrived.load(Ordering::Relaxed) < both {
-            // A timed pair spins, so that the scheduler puts it on two CPUs.
+            // A timed pair spins, so that the scheduler puts it on two CPUs even if pinning has failed.
             if requests == TIMED { hint::spin_loop() } else { thread::yield_now() }
         }
         let began = Instant::now();

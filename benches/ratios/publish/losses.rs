@@ -4,7 +4,7 @@
 //! `docs/performance.md`. A new field does not compile until [`Comparison::shown_by`] classifies it. A new baseline,
 //! subject or handwritten table panics until it is listed here.
 
-use super::results::{Field, Results, multiple};
+use super::results::{Field, Results, UNMEASURED, duration};
 use super::{MANUAL, PERFORMANCE, Table, Value, chart};
 use crate::tail::{self, Subject};
 use crate::{load, path};
@@ -12,42 +12,62 @@ use crate::{load, path};
 /// The number of losses that the README names.
 const NAMED: usize = 3;
 
-/// The words for what a cell measures, by a pattern of its name. Only the largest ratio of each subject counts.
+/// The type and the operation that a cell measures, by a pattern of its name. Only the largest ratio of each counts.
 const SUBJECTS: &[(&str, &str)] = &[
-    ("beats_*", "a heartbeat"),
-    ("busy_*", "a message to an actor"),
+    ("beats_*", "a `Lease`'s heartbeat"),
+    ("busy_*", "a message in `Lease::renew_until`"),
     ("contended_locked_map*", "a `LockedMap` update"),
-    ("contended_permits*", "a permit"),
-    ("contended_rw_lock*", "a `KeyedRwLock`"),
-    ("contended_tasks_*", "a contended key"),
-    ("contended_threads_*", "a contended key"),
-    ("expiry_*", "a grant and its expiry"),
-    ("grant_release_*", "a recurring key in a `LeaseTable`"),
-    ("grow_*", "the slowest grant in a growing `LeaseTable`"),
-    ("guarded_*", "an async request"),
-    ("handover/*", "a handover"),
-    ("held_table_*", "a `LeaseTable` with many held keys"),
-    ("held_u64_*", "a request beside many held keys"),
-    ("keyed_*", "a free key"),
-    ("lapse_*/cpu", "a grant and its expiry"),
-    ("lapse_*/late", "expiry lateness under load"),
-    ("one_off_*", "a one-off key in a `LeaseTable`"),
-    ("permits_*", "a permit"),
-    ("pool_*", "a closure in a `Pool`"),
-    ("requests_*", "a `KeyedRwLock`"),
-    ("sessions_*", "a call on `Sessions`"),
+    ("contended_permits*", "a `Permit`"),
+    ("contended_rw_lock*", "a `KeyedRwLock` request"),
+    ("contended_*_lock/best", "a contended `KeyedLock`"),
+    ("contended_*/best", "a contended `Lease`"),
+    ("expiry_*", "a `Lease`'s grant and expiry"),
+    ("grant_release_*", "a recurring `LeaseTable` key"),
+    ("grow_*", "a growing `LeaseTable`'s slowest grant"),
+    ("guarded_*", "an async `Leases` request"),
+    ("handover/*", "a `Lease`'s handover"),
+    ("held_table_*", "a `LeaseTable` request beside held keys"),
+    ("held_u64_*", "a `Leases` request beside held keys"),
+    ("keyed_*_lock/best", "a free `KeyedLock` key"),
+    ("keyed_*", "a free `Leases` key"),
+    ("lapse_sessions_*/cpu", "a `Sessions` insert and expiry"),
+    ("lapse_sessions_*", "`Sessions` expiry lateness"),
+    ("lapse_table_*/cpu", "a `LeaseTable` grant and expiry"),
+    ("lapse_table_*", "`LeaseTable` expiry lateness"),
+    ("one_off_*", "a one-off `LeaseTable` key"),
+    ("permits_*", "a `Permit`"),
+    ("pool_*", "a `Pool` closure"),
+    ("requests_*", "a `KeyedRwLock` request"),
+    ("runner_*", "a `Claims` job"),
+    ("sessions_*", "a `Sessions` call"),
     ("values_guard*", "a `LockedMap` update"),
     ("values_update*", "a `LeasedMap` update"),
 ];
 
-/// The words for each baseline, by a pattern of its cells, or `None` if it is no peer.
+/// What follows the subject, by a pattern of the cell that has its largest ratio.
+const CONDITIONS: &[(&str, &str)] = &[
+    ("*_steady/p50", " at p50 under load"),
+    ("*_steady/p99", " at p99 under load"),
+    ("*_flood_t64/p50", " at p50 under overload"),
+    ("*_flood_t64/p99", " at p99 under overload"),
+    ("runner_*_trickle/tokio", " in a trickle"),
+    ("*", ""),
+];
+
+/// The words for each baseline, by a pattern of its cells, or `None` if they do not count.
 const BASELINES: &[(&str, Option<&str>)] = &[
+    // This row shows the cost of a retention that the manual advises against.
+    ("lapse_table_tenth_*", None),
+    ("lapse_*", Some("sharded `HashMap`s")),
+    ("runner_tasks_*/tokio", Some("plain tokio")),
+    ("runner_threads_*/tokio", Some("`spawn_blocking`")),
+    ("*/apalis", Some("apalis")),
     ("*/best", Some("the fastest peer")),
     ("*/blocking", Some("`blocking`")),
     ("*/dashmap", Some("`dashmap`")),
-    ("*/heaps", Some("locked maps")),
+    ("*/heaps", Some("sharded `HashMap`s")),
     ("*/lockmap", Some("`lockmap`")),
-    ("*/maps", Some("locked maps")),
+    ("*/maps", Some("sharded `HashMap`s")),
     ("*/moka", Some("`moka`")),
     ("*/parking_lot_fair", Some("`parking_lot`")),
     ("*/rayon", Some("rayon")),
@@ -55,7 +75,6 @@ const BASELINES: &[(&str, Option<&str>)] = &[
     ("*/spawn_blocking", Some("`spawn_blocking`")),
     ("*/timeouts", Some("`dashmap`")),
     ("*/tokio", Some("a map of tokio's primitives")),
-    ("lapse_*", Some("locked maps")),
     // A channel neither tracks nor redelivers a job.
     ("*/channel", None),
     // A clock read only gives the single calls a common scale.
@@ -63,6 +82,7 @@ const BASELINES: &[(&str, Option<&str>)] = &[
     // These are our own types.
     ("*/fresh", None),
     ("*/lock", None),
+    ("*/loop", None),
     ("*/two", None),
 ];
 
@@ -70,7 +90,7 @@ const BASELINES: &[(&str, Option<&str>)] = &[
 const TAIL_PEERS: [(Subject, &str); 2] =
     [(Subject::Dashmap, "`dashmap`"), (Subject::Lockmap, "`lockmap`")];
 
-/// The handwritten tables, by a pattern of their header. Some have ratios of run times, in the last column.
+/// The handwritten tables, by a pattern of their header. Some end with our rate, a peer's, and the ratio of the times.
 const HANDWRITTEN: &[(&str, Option<Words>)] = &[
     ("| Baseline | Definition |*", None),
     // The build time is no run time.
@@ -94,7 +114,7 @@ struct Comparison {
     source: Source,
 }
 
-/// Where the ratio of a comparison comes from.
+/// Where the times of a comparison come from.
 enum Source {
     Cell(String),
     /// The same field of two cells.
@@ -103,15 +123,16 @@ enum Source {
         theirs: String,
         field: Field,
     },
-    Handwritten(f64),
+    /// Our nanoseconds, and the peer's.
+    Handwritten([f64; 2]),
 }
 
 impl Comparison {
     fn all() -> Vec<Self> {
         let tables = MANUAL.iter().flat_map(|page| page.tables);
         let entries = tables.flat_map(Table::shown);
-        let items = MANUAL.iter().flat_map(|page| page.lists).flat_map(|list| list.items);
-        let quoted = items.flat_map(|item| item.values).flat_map(Value::shown);
+        let lines = MANUAL.iter().flat_map(|page| page.passages).flat_map(|it| it.lines);
+        let quoted = lines.flat_map(|line| line.values).flat_map(Value::shown);
 
         let mut all = Self::handwritten();
         for (cell, field) in entries.chain(quoted).chain(chart::shown()) {
@@ -123,11 +144,9 @@ impl Comparison {
     /// Returns the comparisons that a page shows with this field of a cell.
     fn shown_by(cell: &str, field: Field) -> Vec<Self> {
         match field {
-            Field::Ratio
-            | Field::Ours
-            | Field::Baseline
-            | Field::OursMillis
-            | Field::BaselineMillis => Vec::from_iter(Self::with_baseline(cell)),
+            Field::Ratio | Field::Ours | Field::Baseline => {
+                Vec::from_iter(Self::with_baseline(cell))
+            }
             Field::P50 | Field::P999 | Field::Max => Self::of_latency(cell, field),
             // These are sizes and counts, or have no baseline.
             Field::OursBytes
@@ -143,7 +162,7 @@ impl Comparison {
 
     /// Compares a cell with its baseline, if that is a peer.
     fn with_baseline(cell: &str) -> Option<Self> {
-        let peer = lookup(BASELINES, cell, "BASELINES")?;
+        let peer = peer(cell)?;
         let subject = lookup(SUBJECTS, cell, "SUBJECTS");
         Some(Self { words: Words { subject, peer }, source: Source::Cell(cell.to_owned()) })
     }
@@ -182,21 +201,40 @@ impl Comparison {
             let Some(words) = lookup(HANDWRITTEN, table[0], "HANDWRITTEN") else { continue };
             // The header and its rule have no ratio.
             for row in &table[2..] {
-                all.push(Self { words, source: Source::Handwritten(last_number(row)) });
+                all.push(Self { words, source: Source::Handwritten(times_in(row)) });
             }
         }
         all
     }
 
-    fn ratio(&self, results: &Results) -> Option<f64> {
-        match &self.source {
-            Source::Cell(cell) => results.get(cell, Field::Ratio),
-            Source::Quotient { ours, theirs, field } => {
-                Some(results.get(ours, *field)? / results.get(theirs, *field)?)
+    /// Returns our nanoseconds, and the peer's.
+    fn times(&self, results: &Results) -> Option<[f64; 2]> {
+        Some(match &self.source {
+            Source::Cell(cell) => {
+                [results.get(cell, Field::Ours)?, results.get(cell, Field::Baseline)?]
             }
-            Source::Handwritten(ratio) => Some(*ratio),
-        }
+            Source::Quotient { ours, theirs, field } => {
+                [results.get(ours, *field)?, results.get(theirs, *field)?]
+            }
+            Source::Handwritten(times) => *times,
+        })
     }
+
+    fn phrase(&self, results: &Results) -> String {
+        let Words { subject, peer } = self.words;
+        let condition = match &self.source {
+            Source::Cell(cell) => lookup(CONDITIONS, cell, "CONDITIONS"),
+            Source::Quotient { .. } | Source::Handwritten(_) => "",
+        };
+        let Some(times) = self.times(results) else { return format!("{subject} is {UNMEASURED}") };
+        let [ours, theirs] = times.map(duration);
+        format!("{subject}{condition}, {ours} ({peer}: {theirs})")
+    }
+}
+
+/// Returns the words for a cell's baseline, if the comparison counts.
+pub(super) fn peer(cell: &str) -> Option<&'static str> {
+    lookup(BASELINES, cell, "BASELINES")
 }
 
 /// Returns the value of the first pattern that matches. Each pattern has one `*`.
@@ -210,9 +248,14 @@ fn lookup<T: Copy>(list: &[(&str, T)], text: &str, list_name: &str) -> T {
     panic!("a page shows `{text}`, which may be a loss: add it to {list_name} in {}", file!());
 }
 
-fn last_number(row: &str) -> f64 {
-    let entry = row.trim_end_matches([' ', '|', '*']).rsplit([' ', '*']).next();
-    entry.and_then(|it| it.parse().ok()).unwrap_or_else(|| panic!("`{row}` ends with no ratio"))
+/// Returns the nanoseconds per operation of the two rates in a handwritten row.
+fn times_in(row: &str) -> [f64; 2] {
+    let entries = Vec::from_iter(row.split_terminator('|'));
+    let [.., ours, theirs, _ratio] = entries[..] else { panic!("`{row}` has too few columns") };
+    [ours, theirs].map(|entry| {
+        let rate = entry.trim().replace(',', "").parse::<f64>();
+        1e9 / rate.unwrap_or_else(|_| panic!("`{entry}` in `{row}` is no rate"))
+    })
 }
 
 /// Panics if a page shows a comparison that this module cannot classify.
@@ -232,19 +275,19 @@ pub(super) fn cells() -> Vec<String> {
 
 /// Returns the largest losses as a part of a sentence.
 pub(super) fn largest(results: &Results) -> String {
-    let mut losses =
-        Vec::from_iter(Comparison::all().iter().map(|it| (it.ratio(results), it.words)));
     // A missing cell may be the worst, so it shows as unmeasured.
-    let rank = |ratio: Option<f64>| ratio.unwrap_or(f64::INFINITY);
-    losses.sort_by(|a, b| rank(b.0).total_cmp(&rank(a.0)));
+    let ratio =
+        |it: &Comparison| it.times(results).map_or(f64::INFINITY, |[ours, theirs]| ours / theirs);
+    let mut losses = Comparison::all();
+    losses.sort_by(|a, b| ratio(b).total_cmp(&ratio(a)));
 
     let mut named = Vec::new();
     let mut phrases = Vec::new();
-    for (ratio, Words { subject, peer }) in losses {
-        if named.len() < NAMED && !named.contains(&subject) {
-            named.push(subject);
-            phrases.push(format!("{subject} {} ({peer})", multiple(ratio)));
+    for loss in losses {
+        if named.len() < NAMED && !named.contains(&loss.words.subject) {
+            named.push(loss.words.subject);
+            phrases.push(loss.phrase(results));
         }
     }
-    phrases.join(", ")
+    phrases.join("; ")
 }

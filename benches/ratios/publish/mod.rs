@@ -1,23 +1,24 @@
 //! Writes results into the README and the manual.
 //!
-//! A page marks the place of each table or list with `<!-- ratios: NAME -->` and `<!-- end -->`. What is between them is
-//! replaced, so change its words in [`tables`] or [`lists`]. `--publish --only no_cell` then rewrites the pages without
+//! A page marks the place of each table or passage with `<!-- ratios: NAME -->` and `<!-- end -->`. What is between them is
+//! replaced, so change its words in [`tables`] or [`passages`]. `--publish --only no_cell` then rewrites the pages without
 //! measuring.
 
 pub(crate) mod chart;
-mod lists;
 pub(crate) mod losses;
+mod passages;
 pub(crate) mod results;
 mod tables;
 
-use self::results::{Field, Results, multiple};
+use self::results::{Field, Results};
 use crate::{load, path, save};
 
-pub(crate) const README: Page = Page { file: "README.md", tables: &[], lists: lists::README };
+pub(crate) const README: Page =
+    Page { file: "README.md", tables: &[], passages: &[passages::SUMMARY] };
 const PERFORMANCE: Page =
-    Page { file: "docs/performance.md", tables: tables::PERFORMANCE, lists: &[] };
+    Page { file: "docs/performance.md", tables: tables::PERFORMANCE, passages: &[passages::RUN] };
 const OPERATIONS: Page =
-    Page { file: "docs/operations.md", tables: &[tables::TURNOVER], lists: &[] };
+    Page { file: "docs/operations.md", tables: &[tables::TURNOVER], passages: &[] };
 pub(crate) const MANUAL: &[Page] = &[README, PERFORMANCE, OPERATIONS];
 
 /// Returns the names of the cells that a run measures for these pages and the chart.
@@ -28,8 +29,8 @@ pub(crate) fn cells(pages: &[Page]) -> Vec<String> {
         let entries = shown.chain(table.saved_only).flat_map(|pattern| table.entries(pattern));
         cells.extend(entries.map(|(cell, _)| cell));
     }
-    for item in pages.iter().flat_map(|page| page.lists).flat_map(|list| list.items) {
-        cells.extend(item.values.iter().flat_map(Value::cells));
+    for line in pages.iter().flat_map(|page| page.passages).flat_map(|it| it.lines) {
+        cells.extend(line.values.iter().flat_map(Value::cells));
     }
     cells.sort();
     cells.dedup();
@@ -39,16 +40,15 @@ pub(crate) fn cells(pages: &[Page]) -> Vec<String> {
 pub(crate) struct Page {
     file: &'static str,
     tables: &'static [Table],
-    lists: &'static [List],
+    passages: &'static [Passage],
 }
 
 impl Page {
     /// Returns the name and the text of each generated part.
     fn blocks(&self, results: &Results) -> Vec<(&'static str, String)> {
-        let mut blocks = vec![("run", results.provenance())];
-        blocks.extend(self.tables.iter().map(|table| (table.name, table.to_markdown(results))));
-        blocks.extend(self.lists.iter().map(|list| (list.name, list.to_markdown(results))));
-        blocks
+        let passages = self.passages.iter().map(|it| (it.name, it.to_markdown(results)));
+        let tables = self.tables.iter().map(|it| (it.name, it.to_markdown(results)));
+        passages.chain(tables).collect()
     }
 
     pub(crate) fn print(&self, results: &Results) {
@@ -100,6 +100,10 @@ impl Table {
         }
         let fill_in = |name: String, fill: &&str| name.replacen('*', fill, 1);
         let name = column.fills.iter().fold(pattern.into(), fill_in);
+        // apalis runs only async handlers.
+        if name.starts_with("runner_threads_") && name.ends_with("/apalis") {
+            return None;
+        }
         // These cells have no suffix for one thread.
         Some(if name.starts_with("grant_release_") { name.replace("_t1", "") } else { name })
     }
@@ -133,14 +137,14 @@ impl Table {
     }
 }
 
-/// Results in plain words.
-struct List {
+/// Lines of Markdown with results in them.
+struct Passage {
     /// The name in the page's marker.
     name: &'static str,
-    items: &'static [Item],
+    lines: &'static [Line],
 }
 
-struct Item {
+struct Line {
     /// Has a `{}` for each value.
     text: &'static str,
     values: &'static [Value],
@@ -148,12 +152,12 @@ struct Item {
 
 enum Value {
     Cell(&'static str, Field),
-    /// The ratio of a cell, as a multiple.
-    Ratio(&'static str),
-    /// The largest ratio of these cells, as a multiple.
-    Worst(&'static [&'static str]),
+    /// Three columns: our time, the fastest of the peers in these cells, and its time.
+    FastestPeer(&'static [&'static str]),
     /// The [largest losses](losses) to peers.
     Losses,
+    /// A sentence with the command and the machine.
+    Provenance,
 }
 
 impl Value {
@@ -161,9 +165,10 @@ impl Value {
     fn shown(&self) -> Vec<(String, Field)> {
         match *self {
             Self::Cell(cell, field) => vec![(cell.to_owned(), field)],
-            Self::Ratio(cell) => vec![(cell.to_owned(), Field::Ratio)],
-            Self::Worst(cells) => cells.iter().map(|&it| (it.to_owned(), Field::Ratio)).collect(),
-            Self::Losses => Vec::new(),
+            Self::FastestPeer(cells) => {
+                cells.iter().map(|&it| (it.to_owned(), Field::Ratio)).collect()
+            }
+            Self::Losses | Self::Provenance => Vec::new(),
         }
     }
 
@@ -177,28 +182,35 @@ impl Value {
     fn show(&self, results: &Results) -> String {
         match *self {
             Self::Cell(cell, field) => results.show(cell, field),
-            Self::Ratio(cell) => multiple(results.get(cell, Field::Ratio)),
-            Self::Worst(cells) => {
-                // A missing cell may be the worst, so it shows as unmeasured.
+            Self::FastestPeer(cells) => {
+                // A missing cell may be that of the fastest, so it shows as unmeasured.
                 let ratio = |cell| results.get(cell, Field::Ratio).unwrap_or(f64::INFINITY);
-                let worst = cells.iter().max_by(|a, b| ratio(a).total_cmp(&ratio(b)));
-                multiple(results.get(worst.expect("there are cells"), Field::Ratio))
+                let cell = cells.iter().max_by(|a, b| ratio(a).total_cmp(&ratio(b)));
+                let cell = cell.expect("there are cells");
+                let [ours, theirs] =
+                    [Field::Ours, Field::Baseline].map(|it| results.show(cell, it));
+                let peer = match results.peer(cell) {
+                    Some(name) => format!("`{name}`"),
+                    None => losses::peer(cell).expect("the baseline is a peer").into(),
+                };
+                format!("{ours} | {peer} | {theirs}")
             }
+            Self::Provenance => results.provenance(),
             Self::Losses => losses::largest(results),
         }
     }
 }
 
-impl List {
+impl Passage {
     fn to_markdown(&self, results: &Results) -> String {
         let mut text = String::new();
-        for item in self.items {
-            assert_eq!(item.text.matches("{}").count(), item.values.len(), "{}", item.text);
-            let mut sentence = item.text.to_owned();
-            for value in item.values {
-                sentence = sentence.replacen("{}", &value.show(results), 1);
+        for line in self.lines {
+            assert_eq!(line.text.matches("{}").count(), line.values.len(), "{}", line.text);
+            let mut filled = line.text.to_owned();
+            for value in line.values {
+                filled = filled.replacen("{}", &value.show(results), 1);
             }
-            text += &format!("- {sentence}\n");
+            text += &format!("{filled}\n");
         }
         text
     }

@@ -9,7 +9,7 @@ const FILE: &str = "benches/ratios/results.txt";
 /// Starts a line with the command and the machine of a run.
 const RUN: &str = "run ";
 /// Stands for the value of a missing cell.
-const UNMEASURED: &str = "unmeasured";
+pub(super) const UNMEASURED: &str = "unmeasured";
 
 #[derive(Default)]
 pub(crate) struct Results {
@@ -38,9 +38,9 @@ impl Results {
     pub(super) fn provenance(&self) -> String {
         let runs = Vec::from_iter(self.text.lines().filter_map(|line| line.strip_prefix(RUN)));
         if runs.is_empty() {
-            return "`cargo bench --bench ratios -- --publish` fills these tables.\n".into();
+            return "`cargo bench --bench ratios -- --publish` fills these tables.".into();
         }
-        format!("Measured by {}.\n", runs.join(",\nand then "))
+        format!("Measured by {}.", runs.join(", and then "))
     }
 
     /// Returns the fields in the latest line of a cell.
@@ -51,6 +51,11 @@ impl Results {
 
     pub(crate) fn has(&self, cell: &str) -> bool {
         self.fields(cell).is_some()
+    }
+
+    /// Returns the crate that was the fastest peer in a cell, if its line names one.
+    pub(super) fn peer(&self, cell: &str) -> Option<&str> {
+        self.fields(cell)?.split_once(" peer ").map(|(_, peer)| peer)
     }
 
     /// Returns a value as the pages show it.
@@ -73,8 +78,6 @@ pub(super) enum Field {
     Ours,
     Baseline,
     Ratio,
-    OursMillis,
-    BaselineMillis,
     OursBytes,
     BaselineBytes,
     P50,
@@ -97,8 +100,6 @@ impl Field {
             Self::Ours => "ours_ns",
             Self::Baseline => "ref_ns",
             Self::Ratio => "ratio",
-            Self::OursMillis => "ours_ms",
-            Self::BaselineMillis => "ref_ms",
             Self::OursBytes => "ours_bytes",
             Self::BaselineBytes => "ref_bytes",
             Self::P50 => "p50_ns",
@@ -116,7 +117,6 @@ impl Field {
     pub(super) fn format(self, value: f64) -> String {
         match self {
             Self::Ours | Self::Baseline | Self::P50 | Self::P999 | Self::Max => duration(value),
-            Self::OursMillis | Self::BaselineMillis => format!("{value:.0} ms"),
             // A loss is bold.
             Self::Ratio if value > 1.005 => format!("**{value:.2}**"),
             Self::Ratio => format!("{value:.2}"),
@@ -136,11 +136,6 @@ fn machine() -> String {
     let line = info.lines().find(|line| line.starts_with("model name"));
     let model = line.and_then(|line| line.split_once(':')).map(|(_, model)| model.trim());
     format!("{cpus} CPUs ({}, {OS})", model.unwrap_or(ARCH))
-}
-
-/// Formats a ratio for a sentence.
-pub(super) fn multiple(ratio: Option<f64>) -> String {
-    ratio.map_or(UNMEASURED.into(), |ratio| format!("{ratio:.2}×"))
 }
 
 /// Formats nanoseconds with a unit that leaves two or three digits.

@@ -19,6 +19,7 @@ pub(super) const PERFORMANCE: &[Table] = &[
     LATENESS,
     TABLE,
     POOL,
+    RUNNER,
     OTHERS,
     LEASE_MEMORY,
     FOOTPRINT,
@@ -57,13 +58,10 @@ const RENEWALS: Table = Table {
     columns: TIMES,
     rows: &[
         ("A heartbeat, 3,000 held", "beats_3000/heaps"),
-        ("The same, 100,000", "beats_100000/heaps"),
         ("A grant and its expiry, 3,000 at a time", "expiry_3000/heaps"),
-        ("The same, 100,000", "expiry_100000/heaps"),
-        ("A message to one of 1,000 actors", "busy_1000/timeouts"),
-        ("The same, 30,000", "busy_30000/timeouts"),
+        ("A message to one of 30,000 actors", "busy_30000/timeouts"),
     ],
-    saved_only: &[],
+    saved_only: &["busy_1000/timeouts", "expiry_100000/heaps", "beats_100000/heaps"],
 };
 
 const MILLION: Table = Table {
@@ -187,11 +185,11 @@ const REQUESTS: Table = Table {
     columns: THREADS,
     rows: &[
         ("`KeyedRwLock::read`", "requests_read*/dashmap"),
-        ("`KeyedRwLock::write`, four shared keys", "requests_write_4_keys*/dashmap"),
         ("`LockedMap`: update", "values_guard*/lockmap"),
         ("`LeasedMap`: acquire and update", "values_update*/lockmap"),
     ],
     saved_only: &[
+        "requests_write_4_keys*/dashmap",
         "requests_write*/dashmap",
         "requests_read_4_keys*/dashmap",
         "values_guard_churn*/lockmap",
@@ -231,20 +229,24 @@ const LATENESS: Table = Table {
     name: "lateness",
     heading: "Load, store",
     columns: &[
-        column("Lateness", &["late"], Field::OursMillis),
-        column("`heaps`", &["late"], Field::BaselineMillis),
-        column("Ratio", &["late"], Field::Ratio),
+        column("Median", &["p50"], Field::Ours),
+        column("Ratio", &["p50"], Field::Ratio),
+        column("p99", &["p99"], Field::Ours),
+        column("Ratio", &["p99"], Field::Ratio),
         column("CPU time", &["cpu"], Field::Ratio),
     ],
     rows: &[
-        ("Steady, `Sessions`", "lapse_steady_dropped/*"),
-        ("Steady, `Sessions::expired`", "lapse_steady_received/*"),
-        ("Steady, `LeaseTable`", "lapse_steady_listener/*"),
-        ("Flood, `Sessions`", "lapse_flood_t64_dropped/*"),
-        ("Flood, `Sessions::expired`", "lapse_flood_t64_received/*"),
-        ("Flood, `LeaseTable`", "lapse_flood_t64_listener/*"),
+        ("Steady, `Sessions`", "lapse_sessions_steady/*"),
+        ("Steady, `LeaseTable`", "lapse_table_steady/*"),
+        ("The same, 100 ms retention", "lapse_table_tenth_steady/*"),
+        ("Flood, `Sessions`", "lapse_sessions_flood_t64/*"),
+        ("Flood, `LeaseTable`", "lapse_table_flood_t64/*"),
     ],
-    saved_only: &[],
+    saved_only: &[
+        "lapse_sessions_received_flood_t64/*",
+        "lapse_sessions_received_steady/*",
+        "lapse_table_half_steady/*",
+    ],
 };
 
 const TABLE: Table = Table {
@@ -277,15 +279,35 @@ const POOL: Table = Table {
     saved_only: &["pool_tasks64_0us*"],
 };
 
+const RUNNER: Table = Table {
+    name: "runner",
+    heading: "Workers, load",
+    columns: &[
+        column("Runner", &["loop"], Field::Ours),
+        column("Our loop", &["loop"], Field::Ratio),
+        column("apalis", &["apalis"], Field::Ratio),
+        column("Plain tokio", &["tokio"], Field::Ratio),
+        column("Channel", &["channel"], Field::Ratio),
+    ],
+    rows: &[
+        ("32 tasks, backlog", "runner_tasks_backlog/*"),
+        ("32 tasks, trickle", "runner_tasks_trickle/*"),
+        ("4 threads, backlog", "runner_threads_backlog/*"),
+        ("4 threads, trickle", "runner_threads_trickle/*"),
+    ],
+    saved_only: &[
+        "runner_tasks_backlog_t1/*",
+        "runner_tasks_backlog_t2/*",
+        "runner_tasks_trickle_t1/*",
+        "runner_tasks_trickle_t2/*",
+    ],
+};
+
 const OTHERS: Table = Table {
     name: "others",
     heading: "Operation | Baseline",
     columns: TIMES,
     rows: &[
-        (
-            "Push, claim and finish a job | a `crossbeam-channel` send and receive",
-            "claim_finish/channel",
-        ),
         (
             "One of four permits | a prefilled `DashMap` of tokio semaphores",
             "permits_0_of_4/semaphore",
@@ -300,7 +322,7 @@ const OTHERS: Table = Table {
             "after_200000/fresh",
         ),
     ],
-    saved_only: &["permits_shared/key_mutex", "convoy_permit_t128/lock"],
+    saved_only: &["claim_finish/channel", "permits_shared/key_mutex", "convoy_permit_t128/lock"],
 };
 
 const LEASE_MEMORY: Table = Table {
@@ -326,12 +348,14 @@ const FOOTPRINT: Table = Table {
     ],
     saved_only: &[
         "wake_ups_200000/grown",
-        "lapse_steady_dropped/peak",
-        "lapse_steady_received/peak",
-        "lapse_steady_listener/peak",
-        "lapse_flood_t64_dropped/peak",
-        "lapse_flood_t64_received/peak",
-        "lapse_flood_t64_listener/peak",
+        "lapse_sessions_steady/peak",
+        "lapse_sessions_received_steady/peak",
+        "lapse_table_steady/peak",
+        "lapse_table_half_steady/peak",
+        "lapse_table_tenth_steady/peak",
+        "lapse_sessions_flood_t64/peak",
+        "lapse_sessions_received_flood_t64/peak",
+        "lapse_table_flood_t64/peak",
     ],
 };
 
