@@ -44,6 +44,7 @@ struct Crawler {
 type Inbox = Arc<Mutex<mpsc::Receiver<Visit>>>;
 
 async fn actor(crawler: Arc<Crawler>, mut lease: Lease, inbox: Inbox) -> Result<(), Error> {
+    lease.renew()?;
     let host = lease.key().clone();
     lease.run(async |_| connect(&host).await).await??;
 
@@ -67,7 +68,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 async fn supervise(crawler: Arc<Crawler>, host: &str, inbox: &Inbox) -> Result<(), Error> {
     loop {
-        let lease = crawler.holder.acquire(host).await?; // Fails after `close`.
+        let mut lease = crawler.holder.acquire(host).await?; // Fails after `close`.
+        lease.renew_for(Duration::MAX)?; // Until the actor renews.
         let ended = lease.ended();
         let mut task = tokio::spawn(actor(crawler.clone(), lease, inbox.clone()));
         ended.await; // The actor has returned, panicked or hung.
@@ -85,7 +87,9 @@ async fn supervise(crawler: Arc<Crawler>, host: &str, inbox: &Inbox) -> Result<(
 fn add_host(crawler: Arc<Crawler>, host: String) {
     let (sender, receiver) = mpsc::channel(16);
     let inbox = Arc::new(Mutex::new(receiver));
-    crawler.senders.lock().unwrap().insert(host.clone(), sender);
+    if crawler.senders.lock().unwrap().insert(host.clone(), sender).is_some() {
+        eprintln!("{host} was added again, and waits for its old actor");
+    }
     let running = crawler.supervisors.subscribe();
     tokio::spawn(async move {
         let result = supervise(crawler, &host, &inbox).await;

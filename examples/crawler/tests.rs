@@ -2,7 +2,9 @@
 
 use std::cell::RefCell;
 
-use futures_util::future::join_all;
+use futures_util::future::{FutureExt, join_all};
+use leasehold::clock::ManualClock;
+use leasehold::table::LeaseTable;
 use tokio::task::yield_now;
 use tokio::time::{Instant, advance};
 
@@ -193,4 +195,30 @@ async fn a_shutdown_gives_up_on_a_hung_actor_and_logs_the_loss() -> Result<(), E
     let (replies, stopped) = tokio::join!(biased; visits, shutdown);
     assert_eq!(replies, [None, None]);
     stopped
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_actor_keeps_its_lease_while_it_waits_for_its_first_poll() -> Result<(), Error> {
+    let clock = ManualClock::new();
+    let table = LeaseTable::builder().clock(clock.clone()).sweep_by_hand().build()?;
+    let crawler = Crawler::start(table.clone().into(), Pool::new(1, TERM)?, TERM);
+    let inbox = Arc::new(Mutex::new(mpsc::channel(1).1));
+    let mut supervisor = Box::pin(supervise(crawler, "c", &inbox));
+    assert!(supervisor.as_mut().now_or_never().is_none());
+
+    // The actor is spawned, and the executor is three terms behind.
+    for _ in 0..9 {
+        clock.advance(TERM / 3);
+        while table.sweep(100)?.more {}
+    }
+    supervisor.await?;
+    assert_eq!(logged("c failed"), 0);
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_host_that_is_added_twice_is_logged() -> Result<(), Error> {
+    add_host(start_on_tokio()?, "a".to_owned());
+    assert_eq!(logged("a was added again"), 1);
+    Ok(())
 }
