@@ -9,7 +9,7 @@
 //! others. Neither must wait for a subscriber.
 
 #[cfg(feature = "tracing")]
-use crate::threads::log::{self, CLAIMS_TARGET as TARGET};
+use crate::threads::log::{self, CLAIMS_TARGET as TARGET, mark_wanted};
 
 /// Longer errors are cut off, which bounds the memory of a stalled log.
 #[cfg(feature = "tracing")]
@@ -67,7 +67,14 @@ pub fn failed_attempt(
         let error = error[..end].to_owned();
         let enqueue = if is_buried { log::enqueue } else { log::enqueue_minor };
         enqueue(log::in_current_context(Box::new(move || {
-            tracing::info!(target: TARGET, queue, key, attempt, error, "an attempt at a job failed");
+            tracing::info!(
+                target: TARGET,
+                queue,
+                key,
+                attempt = mark_wanted(attempt),
+                error,
+                "an attempt at a job failed"
+            );
             if is_buried {
                 tracing::warn!(target: TARGET, queue, key, attempt, error, "a job was buried");
             }

@@ -52,6 +52,9 @@ enum Mode {
 std::thread_local! {
     static MODE: Cell<Mode> = const { Cell::new(Mode::Inline) };
     static POSTPONED: RefCell<Vec<Entry>> = const { RefCell::new(Vec::new()) };
+    /// Whether a minor event of the batch that this thread is writing has passed its filter.
+    #[cfg(feature = "tracing")]
+    static IS_MINOR_WANTED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Queues a line for standard error, [escaped] and with the prefix `leasehold: `. Write errors are ignored.
@@ -143,6 +146,13 @@ pub(crate) fn enqueue(event: Entry) {
 #[cfg(feature = "tracing")]
 pub(crate) fn enqueue_minor(event: Entry) {
     Log::current().push_below(CAPACITY / 4, event);
+}
+
+/// Wraps a field of a minor event, which `tracing` evaluates only if the event passes its filter.
+#[cfg(feature = "tracing")]
+pub(crate) fn mark_wanted<T>(field: T) -> T {
+    IS_MINOR_WANTED.set(true);
+    field
 }
 
 /// Makes a thread that is about to exit stand in for the log's, if the system has refused that one.
@@ -310,6 +320,8 @@ impl Log {
 
     fn write_batch(&self) {
         let Batch { entries, dropped, dropped_minor } = mem::take(&mut *self.batch.lock());
+        #[cfg(feature = "tracing")]
+        IS_MINOR_WANTED.set(false);
         for entry in entries {
             panics::catch(entry);
         }
@@ -331,10 +343,10 @@ fn report_dropped(dropped: u64) {
     }
 }
 
-/// Warns only a subscriber that would have got the events. A logger of the crate `log` is told at their own level.
+/// Warns only if the minor events that were kept had a recipient. Otherwise the loss is logged at their own level.
 #[cfg(feature = "tracing")]
 fn report_dropped_minor(dropped: u64) {
-    if tracing::event_enabled!(target: CLAIMS_TARGET, tracing::Level::INFO) {
+    if IS_MINOR_WANTED.get() {
         report_dropped(dropped);
     } else {
         tracing::info!(target: CLAIMS_TARGET, dropped, "the log was too slow, so events were dropped");

@@ -106,6 +106,14 @@ fn a_scoped_subscriber_gets_what_the_global_one_rejects() {
 }
 
 #[test]
+fn the_loss_of_events_that_only_a_scoped_subscriber_wants_is_a_warning() {
+    own_process!();
+    install(LevelFilter::WARN);
+    let scoped = registry().with(Keep);
+    assert_eq!(logged(|| tracing::subscriber::with_default(scoped, || fail(5_000))), [4_096, 1]);
+}
+
+#[test]
 fn the_sweeper_runs_no_filter() {
     static CALLS: AtomicUsize = AtomicUsize::new(0);
     own_process!();
