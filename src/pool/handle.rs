@@ -57,7 +57,10 @@ impl Drop for Owner {
     #[inline]
     fn drop(&mut self) {
         if !self.shared.is_inherited() {
-            self.shared.state.lock().close(None);
+            let mut state = self.shared.state.lock();
+            state.close(None);
+            // The process may exit before the supervisor runs again.
+            state.failures.report();
         }
     }
 }

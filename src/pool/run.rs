@@ -157,7 +157,8 @@ impl<R> Run<R> {
     ///
     /// `Ok` means that it is queued, and it may still never run. A shutdown discards it when the grace ends. Hung threads
     /// can make it fail with [`Exhausted`](PoolError::Exhausted). The pool logs both, and also a hang. Without a `tracing`
-    /// subscriber it prints their numbers to standard error: those of hangs at most once per second, and when it stops.
+    /// subscriber it prints their numbers to standard error: those of hangs at most once per second, and when it stops or is dropped.
+    /// So `process::exit` can lose the last second's hangs.
     ///
     /// # Errors
     ///

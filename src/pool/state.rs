@@ -1,7 +1,7 @@
 //! The state that a pool's handles, workers and supervisor share.
 //!
 //! One lock covers the queue and a [`Seat`] for each worker. It is taken before a task's lock. No user code runs under
-//! either, and no clock is read.
+//! either, and the pool's clock is not read.
 //!
 //! **No ready closure is left without a thread.** A thread that makes one ready, or takes a worker away, calls
 //! [`State::dispatch`] under the same lock. That wakes an idle worker, or else the supervisor, unless enough workers are

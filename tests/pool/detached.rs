@@ -102,3 +102,20 @@ fn a_burst_of_hangs_is_counted_in_a_few_lines() {
     assert_eq!(counts.iter().sum::<usize>(), HANGS);
     assert!(counts.len() as u64 <= 1 + start.elapsed().as_secs(), "{counts:?}");
 }
+
+#[test]
+fn dropping_the_pool_reports_the_hangs_of_the_last_interval() {
+    assert_prints(&[(1, PoolError::Hung), (1, PoolError::Hung)], || {
+        let rig = Rig::new(1);
+        let _hung = [1, 2].map(|hangs| {
+            let gate = detach(rig.start(None).0);
+            rig.expire();
+            rig.reaches([0, 0, hangs]);
+            gate
+        });
+        // This keeps the supervisor from its own last report.
+        let _running = rig.start(None);
+        drop(rig.pool);
+        std::process::exit(0);
+    });
+}
