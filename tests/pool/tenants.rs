@@ -8,7 +8,7 @@ use crate::support::channel::channel;
 
 #[test]
 fn a_tenant_keeps_to_its_limit_when_callers_leave_and_closures_hang() {
-    let rig = Rig::with(8, |pool| pool.max_key_hung_threads(1));
+    let rig = Rig::new(8);
     let tenants = rig.world.holder("api");
     let (start, started) = channel();
     let mut gates = Vec::new();
@@ -23,14 +23,16 @@ fn a_tenant_keeps_to_its_limit_when_callers_leave_and_closures_hang() {
             _ = opened.recv();
         }))
     };
-    for _ in 0..2 {
-        let _leaves = submit(1).unwrap();
-        assert_eq!(started.recv_timeout(PATIENCE), Ok(1));
-    }
-    assert!(submit(1).is_none());
+    for hangs_per_slot in 1..=8 {
+        for _ in 0..2 {
+            let _leaves = submit(1).unwrap();
+            assert_eq!(started.recv_timeout(PATIENCE), Ok(1));
+        }
+        assert!(submit(1).is_none());
 
-    rig.world.pass(RECLAIMED * 2);
-    rig.reaches([0, 0, 2]);
+        rig.world.pass(RECLAIMED * 2);
+        rig.reaches([0, 0, 2 * hangs_per_slot]);
+    }
     assert_eq!(submit(1).unwrap().detach(), Err(PoolError::Exhausted));
     let _of_another = submit(2).unwrap();
     assert_eq!(started.recv_timeout(PATIENCE), Ok(2));
