@@ -169,12 +169,16 @@ impl<K, V> Loan<K, V> {
         let Some(stripe) = self.0.stripe.upgrade() else { return };
         let Entries { first, collided } = &mut *stripe.0.lock();
         let (hash, is_this) = (self.0.hash, |entry: &Arc<_>| Arc::ptr_eq(entry, &self.0));
-        if first.get(&hash).is_some_and(is_this) {
-            first.remove(&hash);
+        match first.remove(&hash) {
             // Each stripe has a map, so it keeps little.
-            first.shrink_beyond(64);
-        } else {
-            drop(collided.take(hash, is_this));
+            Some(entry) if is_this(&entry) => first.shrink_beyond(64),
+            other => {
+                // That is another key with the same hash, so put it back.
+                if let Some(other) = other {
+                    first.insert(hash, other);
+                }
+                drop(collided.take(hash, is_this));
+            }
         }
     }
 }
