@@ -27,11 +27,11 @@ impl LossAlarms {
         LossAlarm { alarms: self.clone(), number }
     }
 
-    /// Rings the alarm of a lease, if it has one. Numbers are reused, so an alarm can ring for nothing.
+    /// Rings the alarm of a lease once, if it has one. Numbers are reused, so an alarm can ring for nothing.
     #[cold]
     pub(super) fn ring(&self, number: &AlarmNumber) {
         // Relaxed: as in `AlarmNumber::set`.
-        let number = number.0.load(Ordering::Relaxed);
+        let number = number.0.swap(u64::MAX, Ordering::Relaxed);
         let waker = self.0.lock().get(number as usize).cloned();
         wake_all(waker);
     }

@@ -39,7 +39,8 @@ fn assert_cheap(run: impl FnOnce(Runner<(), u64>, TakeSample)) -> Vec<Sample> {
 
     let mut samples = samples.lock();
     assert_eq!(samples.len(), JOBS);
-    for pair in samples.windows(2) {
+    // During its first job, a task also stores its waker.
+    for pair in samples[1..].windows(2) {
         assert!((1..=4).contains(&(pair[1].locks_taken - pair[0].locks_taken)));
     }
     core::mem::take(&mut samples)
@@ -63,6 +64,7 @@ fn a_task_takes_four_locks_per_job_at_most_however_often_it_is_polled() {
             let spawn = move |task| spawned.lock().push(task);
             let _running = runner.concurrency(concurrency).spawn_tasks(spawn, handler).unwrap();
 
+            // A clone, so that it has the same vtable as its own clones.
             let waker = Waker::noop().clone();
             let cx = &mut Context::from_waker(&waker);
             let mut supervisor = tasks.lock().remove(0);

@@ -12,7 +12,7 @@ use super::groups::Group;
 #[derive(Default)]
 pub(super) struct WorkerLine {
     waiting: BTreeMap<u64, (Asker, Waker)>,
-    /// Worker numbers and tickets, for ending a worker. Nothing can end that of a runner.
+    /// Worker numbers and tickets, for ending a worker. A runner's worker cannot be ended, and is not listed.
     by_worker: BTreeSet<(u64, u64)>,
     /// The tickets of requests that fail when the queue is empty.
     until_empty: BTreeSet<u64>,

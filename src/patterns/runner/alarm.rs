@@ -10,7 +10,7 @@
 //! |---|---|
 //! | no job | stays off until the next job |
 //! | a later job, in its first term | is set for the end of that term |
-//! | a job whose first term has ended | starts to watch its lease, which ends it unless it was renewed |
+//! | a job whose first term has ended | watches the lease. An expired lease ends at once |
 //!
 //! The timer wakes no task while the lease is valid. tokio would queue that task behind its backlog, where it can lose its job.
 

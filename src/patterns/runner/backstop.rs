@@ -72,7 +72,7 @@ fn advance<T: Send + Sync + 'static, K: Key>(shared: &Arc<SharedRunner<T, K>>) {
         match take_step(shared, step, now) {
             ControlFlow::Continue(next) => end_step(shared, next),
             ControlFlow::Break(rest) => {
-                // Not `now`, which is later than the start of this sweep: the sweeper would sleep for an interval.
+                // Tick 0 was due when this sweep began, so the next follows at once. With `now`, the sweeper would sleep first.
                 end_step(shared, Backstop::Due(0, rest));
                 return shared.change(|state| set_timer(shared, state));
             }

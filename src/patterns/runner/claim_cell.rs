@@ -60,11 +60,11 @@ pub(super) trait AnyClaim: Send + Sync {
     fn take_requests(&self) -> Requests;
     fn delay_if_lost(&self, delay: Duration);
     fn confirmation_timeout(&self) -> Option<Duration>;
-    /// Wakes `alarm` once the lease is revoked or has ended. The worker calls this before the handler starts.
+    /// Wakes `alarm` once the lease is revoked or has ended. The worker calls this or `set_alarm` before the handler starts.
     fn watch(&self, alarm: &Waker);
     /// Stands in for [`watch`](Self::watch) on a lease that nothing can revoke. Returns the tick at which its term ends.
     fn set_alarm(&self, alarm: &LossAlarm) -> u64;
-    /// Returns a call that starts to watch the lease for that alarm. Neither takes a lock of the cell.
+    /// Returns a call that starts to watch the lease for that alarm. This takes no lock, and the call none of the cell.
     fn prepare_watching(&self) -> Box<dyn FnOnce()>;
     /// Polls for the loss of the lease, for the supervisor. `overtime` starts the extra term of a handler that finished the job itself.
     /// If that raises the stop signal, it also returns the signal's wakers, which are user code.

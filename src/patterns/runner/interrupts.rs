@@ -1,13 +1,13 @@
 //! How a worker learns that it must stop, without locking the runner's state in each poll.
 //!
-//! The worker leaves its waker in its slot, for as many polls and jobs as nothing *disturbs* it. A thread that stops the runner,
-//! abandons or retires the worker, or rings its alarm, [disturbs](super::slot::WorkerSlot::disturb) it: it sets a flag and takes
-//! the waker under the lock, and then wakes that. Each poll reads the flag:
+//! The worker's waker stays in its slot from poll to poll, and from job to job. A thread that stops the runner, abandons or
+//! retires the worker, or rings the alarm, [*disturbs*](super::slot::WorkerSlot::disturb) the worker. That thread sets a flag
+//! and takes the waker under the lock, and wakes the worker afterwards. Each poll reads the flag:
 //!
 //! | the flag is | so | the worker |
 //! |---|---|---|
 //! | clear | its waker is still in the slot, or a wake-up is on its way | continues, if it is polled with the same waker |
-//! | set | its waker is gone | locks the state, checks it, and leaves its waker again |
+//! | set | its waker may be gone | locks the state, checks it, and leaves its waker again |
 //!
 //! Only the worker clears the flag, under the lock, and never once it is dismissed. So a change that comes after a dismissal,
 //! such as the deadline of a shutdown, need not set the flag again.
@@ -45,6 +45,8 @@ impl Interrupt {
 }
 
 /// What [`Waker::will_wake`] compares. A task that kept a clone of its own waker instead could never be freed.
+///
+/// A waker that differs from its clones in either address takes the lock in each poll.
 #[derive(PartialEq)]
 struct WakerId {
     data: usize,

@@ -9,7 +9,8 @@
 //! *abandoned*. It exits as soon as it regains control, and its result is ignored. If the executor is blocked during a
 //! shutdown, the [backstop](super::backstop) stands in for the supervisor.
 //!
-//! Claims, wakers and callbacks are called only after releasing the lock of the state.
+//! Backends, wakers and callbacks are called only after releasing the lock of the state. Only the timers and a parked request
+//! are locked inside it.
 
 use core::mem;
 use core::pin::Pin;
@@ -27,6 +28,7 @@ use super::tally::Tally;
 use crate::key::Key;
 use crate::leases::Reply;
 use crate::patterns::lifo;
+use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::std_arc::Arc;
 use crate::sync::{Lock, panics};
 use crate::threads::{Errand, PATIENCE, RunError, ThreadSupervisor, Watchdog, destructors, log};
@@ -37,6 +39,8 @@ pub(super) struct SharedRunner<T, K> {
     /// `None` if the workers are tasks.
     pub(super) threads: Option<Arc<ThreadSupervisor>>,
     state: Lock<State<T, K>>,
+    /// One more busy task would need more workers. This is a hint, and is written only under the lock.
+    must_grow: AtomicBool,
 }
 
 impl<T: Send + Sync + 'static, K: Key> SharedRunner<T, K> {
@@ -47,7 +51,7 @@ impl<T: Send + Sync + 'static, K: Key> SharedRunner<T, K> {
     ) -> Arc<Self> {
         let target = settings.workers_for(0, threads.is_some());
         let state = Lock::new(State::new(source, target));
-        Arc::new(Self { settings, threads, state })
+        Arc::new(Self { settings, threads, state, must_grow: AtomicBool::new(false) })
     }
 
     /// Runs `change` under the lock, then calls the wakers that it queued.
@@ -79,15 +83,39 @@ impl<T: Send + Sync + 'static, K: Key> SharedRunner<T, K> {
         })
     }
 
+    /// Marks a worker as busy, and sees to it that another is spare.
+    pub(super) fn set_busy(&self, state: &mut State<T, K>, slot: usize) {
+        state.set_busy(slot, true);
+        state.peak = state.peak.max(state.busy);
+        // A task has grown the runner before its claim. Only a race of many claims leaves no spare worker.
+        if self.threads.is_some() || state.busy >= state.target {
+            state.grow_to(self.settings.workers_for(state.busy, self.threads.is_some()));
+        }
+        if self.grows_before_claims()
+            && state.target < self.settings.workers_for(state.busy + 1, false)
+        {
+            // Relaxed: as in `must_grow`.
+            self.must_grow.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns whether a task must lock the state for [`grow_before_claim`](Self::grow_before_claim).
+    pub(super) fn must_grow(&self) -> bool {
+        // Relaxed: a task that misses the hint races with another's claim, and `set_busy` covers that.
+        self.must_grow.load(Ordering::Relaxed)
+    }
+
     /// Returns whether the workers are tasks, and the limit allows more than those that start at once.
-    pub(super) fn grows_before_claims(&self) -> bool {
+    fn grows_before_claims(&self) -> bool {
         self.threads.is_none() && self.settings.concurrency > PIPELINE_DEPTH
     }
 
     /// Adds tasks as if one more were busy. That wakes the supervisor, so the worker must [yield](lifo).
     pub(super) fn grow_before_claim(&self, state: &mut State<T, K>) {
-        if self.grows_before_claims() {
+        if self.must_grow() {
             state.grow_to(self.settings.workers_for(state.busy + 1, false));
+            // Relaxed: the lock orders the stores.
+            self.must_grow.store(false, Ordering::Relaxed);
         }
     }
 
@@ -108,8 +136,7 @@ impl<T: Send + Sync + 'static, K: Key> SharedRunner<T, K> {
         self.report_attempt(job, &tally);
     }
 
-    /// Reports an attempt if it has an error.
-    pub(super) fn report_attempt(&self, job: &Job<T, K>, tally: &Tally) {
+    fn report_attempt(&self, job: &Job<T, K>, tally: &Tally) {
         if let Tally::Failed(error) | Tally::Unconfirmed(error) = tally {
             self.report(Failure::Attempt { key: job.key(), attempt: job.attempt(), error });
         }

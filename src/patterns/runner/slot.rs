@@ -14,9 +14,9 @@ pub(super) struct WorkerSlot<T, K> {
     pub(super) job: Option<Job<T, K>>,
     /// The end of the job's first term, if [nothing watches](super::alarm) its lease yet.
     pub(super) unwatched_until: Option<u64>,
-    /// Fires by that tick.
+    /// Fires by `unwatched_until`.
     pub(super) timer: Timer,
-    /// The worker has begun a job, and not counted it. A thread stays busy during the callbacks that follow.
+    /// The worker has begun a job, and not asked for the next. That includes the callbacks after the handler.
     pub(super) is_busy: bool,
     pub(super) is_abandoned: bool,
     /// The thread is surplus, and exits instead of claiming a job.
@@ -61,7 +61,7 @@ impl<T, K> WorkerSlot<T, K> {
 
 /// The part of a slot that its worker reaches without locking the runner's state.
 pub(super) struct WorkerLink<T, K> {
-    /// Is written only under that lock.
+    /// Is written only under the lock of the state.
     is_disturbed: AtomicBool,
     /// A task's pending request for a job, between its polls. The backstop locks this while it has the state locked.
     pub(super) request: Lock<Option<NextJob<T, K>>>,

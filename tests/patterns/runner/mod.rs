@@ -4,6 +4,7 @@ mod backlogs;
 mod blocked;
 mod faults;
 mod first_term;
+mod growth;
 mod handlers;
 mod simulation;
 mod sweeper;
