@@ -69,7 +69,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 async fn supervise(crawler: Arc<Crawler>, host: &str, inbox: &Inbox) -> Result<(), Error> {
     loop {
         let mut lease = crawler.holder.acquire(host).await?; // Fails after `close`.
-        lease.renew_for(Duration::MAX)?; // Until the actor renews.
+        _ = lease.renew_for(Duration::MAX); // Until the actor renews.
         let ended = lease.ended();
         let mut task = tokio::spawn(actor(crawler.clone(), lease, inbox.clone()));
         ended.await; // The actor has returned, panicked or hung.
