@@ -17,7 +17,7 @@ fn now() -> u64 {
     START.elapsed().as_nanos() as u64
 }
 
-/// Returns the deadline of an entry that is about to be inserted. The store's own is slightly later.
+/// Returns the deadline of an entry that is about to be inserted. The store's own is later by any wait in the insert.
 pub(crate) fn deadline(ttl: Duration) -> u64 {
     now() + ttl.as_nanos() as u64
 }

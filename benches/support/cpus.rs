@@ -4,8 +4,9 @@
 //! sweeper starts before any thread is pinned, and never ends. Do not pin the callers of a thread pool or of a runner on
 //! threads, as they may start its workers.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{LazyLock, Once};
+use std::sync::{LazyLock, Mutex};
 use std::{io, mem};
 
 use leasehold::Leases;
@@ -39,16 +40,19 @@ impl Drop for Pinned {
     }
 }
 
-/// Pins the caller, which is number `thread` of `threads`, unless it runs alone. Prints the first failure, and continues.
+/// Pins the caller, which is number `thread` of `threads`, unless it runs alone. Prints each kind of failure once, and continues.
 #[must_use = "dropping the result unpins the thread"]
 pub fn pin(thread: usize, threads: usize) -> Option<Pinned> {
-    static WARNING: Once = Once::new();
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     if threads == 1 {
         return None;
     }
     let pinned = try_pin(thread, threads);
     if let Err(reason) = &pinned {
-        WARNING.call_once(|| eprintln!("# {threads} threads run unpinned: {reason}"));
+        let warning = format!("# {threads} threads run unpinned: {reason}");
+        if PRINTED.lock().expect("no thread panics here").insert(warning.clone()) {
+            eprintln!("{warning}");
+        }
     }
     pinned.ok()
 }
