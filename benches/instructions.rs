@@ -791,10 +791,15 @@ fn compare(compiler: &str, counts: &[(&str, u64)]) -> io::Result<bool> {
 /// Counts an operation, five times if it uses a hash table whose random seed moves the count.
 fn median_count(name: &str) -> io::Result<u64> {
     let is_seeded = matches!(name, "claim_finish" | "lease_heartbeat" | "map_update")
-        || matches!(name, "lease_scan_visit" | "lease_expiry" | "grant_release_aged")
+        || matches!(name, "lease_expiry" | "grant_release_aged")
         || name.starts_with("runner_")
         || name.starts_with("session_");
-    let runs = if is_seeded { 5 } else { 1 };
+    let runs = match name {
+        // Single counts vary by more than the slack.
+        "lease_scan_visit" => 21,
+        _ if is_seeded => 5,
+        _ => 1,
+    };
     let mut counts = (0..runs).map(|_| count(name)).collect::<io::Result<Vec<_>>>()?;
     counts.sort_unstable();
     Ok(counts[runs / 2])
