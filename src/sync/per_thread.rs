@@ -190,8 +190,9 @@ impl Untyped {
     /// Stores the value of a number that has none.
     fn install(&self, number: usize, value: *mut ()) {
         loop {
-            // Acquire: as in `index`.
-            let newest = self.newest.load(Ordering::Acquire);
+            // SeqCst: another thread may have published this index. A scan that must find the value must not read an
+            // older one. It also acquires, as in `index`.
+            let newest = self.newest.load(Ordering::SeqCst);
             // SAFETY: indexes are freed with `self`.
             let index = unsafe { &*newest };
             let is_installed = index.entries().get(number).is_some_and(|entry| {
