@@ -15,6 +15,7 @@ use leasehold::{AcquireError, Cause, Leases, Token};
 
 use crate::support::Task;
 use crate::support::erased::{AnyHash, on_clock};
+use crate::support::keys::{Census, Odd, Op, meanwhile};
 
 const TERM: Duration = Duration::from_secs(60);
 
@@ -251,4 +252,50 @@ fn a_key_that_is_granted_again_ends_and_releases_the_former_lease_of_the_process
         release.released();
     }
     assert_eq!(Task::new(leases.close()).poll(), Some(Ok(())));
+}
+
+/// Grants each request at once, with a token that counts the grants of its key.
+#[derive(Default)]
+struct CountsPerKey(Mutex<[u64; 2]>);
+
+impl Grantor<Odd> for CountsPerKey {
+    fn submit(&self, request: Request<Odd>) {
+        match request {
+            Request::Ask(ask) => {
+                let mut counts = self.0.lock().unwrap();
+                let count = &mut counts[ask.key().id as usize];
+                *count += 1;
+                let token = Token::new(*count).unwrap();
+                drop(counts);
+                ask.granted(token, timing().keeps());
+            }
+            Request::Release(release) => release.released(),
+            _ => panic!("no time passes"),
+        }
+    }
+
+    fn timing(&self) -> Timing {
+        timing()
+    }
+}
+
+/// The takeover stalls once it has found the former lease. That lease's id then gets another key, with the same token.
+#[test]
+fn a_stalled_takeover_leaves_the_lease_on_another_key_alone() {
+    let census = Census::new();
+    let table = LeaseTable::builder().clock(ManualClock::new()).sweep_by_hand().build().unwrap();
+    let leases = Leases::with_table(CountsPerKey::default(), table);
+    let ann = leases.holder("ann", TERM);
+    let former = ann.acquire(Odd::new(0, &census)).wait().unwrap();
+    let other_key = Odd::new(1, &census);
+    let other = Arc::new(Mutex::new(None));
+    let result = other.clone();
+    meanwhile(Op::Eq, move || {
+        drop(former);
+        *result.lock().unwrap() = Some(ann.acquire(other_key).wait().unwrap());
+    });
+    let later = leases.holder("ann", TERM).reacquire(Odd::new(0, &census)).wait().unwrap();
+    let other = other.lock().unwrap().take().expect("the takeover has compared the keys");
+    assert!(other.check().is_ok(), "{:?}", other.check());
+    assert!(later.check().is_ok());
 }

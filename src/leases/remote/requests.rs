@@ -143,13 +143,14 @@ impl<K: Key> Remote<K> {
         let hash = (self.hash_key)(key)?;
         // First, so that of two requests that collect at once, at least one finds the other.
         self.state.lock().index(grant.id, hash);
-        for (id, token) in self.holders_by_hash(key, hash) {
+        for (id, token, held_key) in self.holders_by_hash(key, hash) {
             if token > grant.token {
                 return Ok(false);
             }
             if id != grant.id {
                 let notice = self.update(|state, ctx| {
-                    state.granted(id, token)?;
+                    // By now the id may hold another key, whose token can be equal. Each request has its own `Arc`.
+                    state.granted(id, token).filter(|it| Arc::ptr_eq(&it.call.key, &held_key))?;
                     state.end(id, Cause::Taken, ctx)
                 });
                 // On this thread, so that the end is reported before the next grant.
@@ -161,14 +162,19 @@ impl<K: Key> Remote<K> {
 
     /// Returns the request of this process that holds the plain lease on a key, and its token.
     pub(super) fn holder(&self, key: &K) -> Option<(HolderId, Token)> {
-        self.holders_by_hash(key, (self.hash_key)(key).ok()?).max_by_key(|(_, token)| *token)
+        let holders = self.holders_by_hash(key, (self.hash_key)(key).ok()?);
+        holders.map(|(id, token, _)| (id, token)).max_by_key(|(_, token)| *token)
     }
 
     /// Returns the requests that have collected a plain lease on a key, if that is valid. Compares keys without the lock.
-    fn holders_by_hash(&self, key: &K, hash: u64) -> impl Iterator<Item = (HolderId, Token)> {
+    fn holders_by_hash(
+        &self,
+        key: &K,
+        hash: u64,
+    ) -> impl Iterator<Item = (HolderId, Token, Arc<K>)> {
         let now = self.time.now();
         let found = self.state.lock().indexed(hash, now);
-        found.into_iter().filter(move |(_, _, other)| **other == *key).map(|it| (it.0, it.1))
+        found.into_iter().filter(move |(_, _, other)| **other == *key)
     }
 
     /// Removes a request, and releases its grant at the grantor.
