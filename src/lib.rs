@@ -254,7 +254,7 @@ pub use pool::Pool;
 pub use sessions::Sessions;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
-pub use sync::hazard::modelled::{drain_store_buffers, fence_hazard_pointers};
+pub use sync::hazard::modelled::fence_hazard_pointers;
 #[doc(hidden)]
 pub use sync::lanes::EAGER_LANES as __EAGER_LANES;
 #[cfg(leasehold_loom)]

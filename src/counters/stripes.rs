@@ -3,12 +3,12 @@
 //! A thread gets its stripe when it first uses the table, whatever its number, and only that thread writes to it. So
 //! neither costs a fast path a contended cache line.
 
-use core::ptr;
-
 use crossbeam_utils::CachePadded;
 
 use crate::clock::TickRate;
 use crate::counters::measures::{Measure, Measures};
+use crate::sync::atomic;
+use crate::sync::hazard::sticky::{Idle, StickyHazard};
 use crate::sync::hazard::{Hazard, Protected, SpareHazards};
 use crate::sync::per_thread::PerThread;
 use crate::sync::pin::{OwnHazards, Pinned};
@@ -40,8 +40,8 @@ const COUNTERS: usize = Counter::HandOver as usize + 1;
 #[derive(Default)]
 #[repr(C)]
 pub(crate) struct Stripe {
-    /// The page of this thread's [`Peek`].
-    peeking: Hazard,
+    /// The page of this thread's latest [`Peek`].
+    peeking: StickyHazard,
     pinned: OwnHazards,
     counters: [AtomicU64; COUNTERS],
 }
@@ -64,12 +64,12 @@ impl Stripe {
     }
 }
 
-/// An operation on one page without a pin. Its hazard pointer is set without a fence, and gives two guarantees:
+/// An operation on one page without a pin. Its [hazard pointer](StickyHazard) gives two guarantees:
 ///
-/// - The page does not restart, so a word that the operation has loaded does not come back (invariant P2). A worn page
-///   rests until the hazard pointer is visible.
-/// - Once a CAS of a word has succeeded, the page begins no other life (invariant P3). That CAS releases the hazard
-///   pointer, and the thread that freezes the page acquires it.
+/// - A word that the operation has loaded does not come back (invariant P2). Either the operation reads nothing from
+///   before the wipe of a worn page, or the hazard pointer keeps that page from restarting.
+/// - Once a CAS of a word has succeeded, the page begins no other life (invariant P3). That CAS releases the store that
+///   made the hazard pointer active, and the thread that freezes the page acquires it.
 pub(crate) struct Peek<'a>(&'a Stripe);
 
 impl Peek<'_> {
@@ -82,7 +82,7 @@ impl Peek<'_> {
 impl Drop for Peek<'_> {
     #[inline(always)]
     fn drop(&mut self) {
-        self.0.peeking.clear();
+        self.0.peeking.end();
     }
 }
 
@@ -152,7 +152,7 @@ impl Stripes {
         self.own.get_or_create().map(|stripe| &**stripe)
     }
 
-    /// Begins a peek. The caller loads the page's words only after this.
+    /// Begins a peek at the page with this address and floor. The caller loads the page's words only after this.
     ///
     /// A caller that needs the time reads the clock first. Finding the stripe takes three dependent loads, and on some processors
     /// all loads after the store wait for them. The clock's latency then hides them, and does not add to them.
@@ -160,13 +160,21 @@ impl Stripes {
     /// Returns `None` if the caller must pin instead: the thread has no stripe, or the user's code has called the table
     /// from within a peek.
     #[inline(always)]
-    pub(crate) fn begin_peek<P>(&self, page: &P) -> Option<Peek<'_>> {
+    pub(crate) fn begin_peek(
+        &self,
+        page: *const (),
+        floor: &atomic::AtomicU64,
+    ) -> Option<Peek<'_>> {
         let stripe = self.mine()?;
-        if !stripe.peeking.own_address().is_null() {
-            return None;
+        if stripe.peeking.try_begin(page, floor) { Some(Peek(stripe)) } else { None }
+    }
+
+    /// Moves the calling thread's hazard pointer off the page of its latest peek.
+    #[cfg(any(leasehold_loom, leasehold_shuttle))]
+    pub(crate) fn forget_last_peek(&self) {
+        if let Some(stripe) = self.mine() {
+            stripe.peeking.forget();
         }
-        stripe.peeking.protect_unfenced(ptr::from_ref(page).cast());
-        Some(Peek(stripe))
     }
 
     /// Begins an operation that finds pages, and keeps them from another life until it ends.
@@ -201,11 +209,11 @@ impl Stripes {
         }
     }
 
-    /// Reads the hazard pointers of all threads.
-    pub(crate) fn scan_hazards(&self) -> Protected {
+    /// Reads the hazard pointers of all threads. `idle` applies to those whose peek has ended.
+    pub(crate) fn scan_hazards(&self, idle: Idle) -> Protected {
         Protected::scan(|protected| {
             self.own.for_each(|stripe| {
-                protected.add(&stripe.peeking);
+                stripe.peeking.add_to(protected, idle);
                 stripe.pinned.iter().for_each(|hazard| protected.add(hazard));
             });
             self.spares.iter().for_each(|hazard| protected.add(hazard));

@@ -12,12 +12,14 @@
 //! was unlinked, or the reclaimer sees the hazard pointer.
 //!
 //! A reader writes only to its own cache line, and one that stops for good holds back only what it has announced. With
-//! epochs, it would hold back all memory. Readers use hazard pointers through a [pin](crate::sync::pin) or a [`domain`].
+//! epochs, it would hold back all memory. Readers use hazard pointers through a [pin](crate::sync::pin) or a [`domain`],
+//! or keep a [`sticky`] one.
 
 pub(crate) mod domain;
 #[cfg(leasehold_loom)]
 pub(crate) mod modelled;
 pub(crate) mod retired;
+pub(crate) mod sticky;
 
 use core::ptr::{self, NonNull};
 
@@ -44,23 +46,17 @@ impl Hazard {
         modelled::after_protect();
     }
 
-    /// Announces an address without a fence. That protects the memory once the caller has made a CAS with release
-    /// which every thread that unlinks the memory acquires, or once the store has left the store buffer.
-    #[inline(always)]
-    pub(crate) fn protect_unfenced(&self, address: *const ()) {
-        // Release: a reclaimer that finds this address sees that the thread is done with the previous one.
-        self.0.store(address.cast_mut(), Ordering::Release);
-        // SeqCst: the compiler must not move the caller's loads before the store, or the thread could be preempted with
-        // a loaded value and no store on its way. This emits no instruction.
-        core::sync::atomic::compiler_fence(Ordering::SeqCst);
-        #[cfg(leasehold_loom)]
-        modelled::order_peek_and_rest();
+    /// Returns the address, or 0, for a thread that has [begun a scan](begin_scan).
+    #[inline]
+    pub(crate) fn scanned_address(&self) -> usize {
+        // Acquire: pairs with the Release that ends a protection, or with that of a later address.
+        self.0.load(Ordering::Acquire).addr()
     }
 
     /// Ends the protection.
     #[inline(always)]
     pub(crate) fn clear(&self) {
-        // Release: pairs with the Acquire in `Protected::add`, so that this thread's accesses come before the reuse.
+        // Release: pairs with the Acquire in `scanned_address`, so that this thread's accesses come before the reuse.
         self.0.store(ptr::null_mut(), Ordering::Release);
     }
 
@@ -147,6 +143,15 @@ impl Drop for SpareHazards {
     }
 }
 
+/// Takes step 2 of the reclaimer. The caller then [reads](Hazard::scanned_address) every hazard pointer.
+#[inline]
+pub(crate) fn begin_scan() {
+    // SeqCst: step 2 of the reclaimer.
+    fence(Ordering::SeqCst);
+    #[cfg(leasehold_loom)]
+    modelled::before_scan();
+}
+
 /// The result of a scan: the addresses that were protected, each with the identity of its hazard pointer, in order.
 pub(crate) struct Protected(Vec<(u64, usize)>);
 
@@ -155,10 +160,7 @@ impl Protected {
     ///
     /// Memory that was unlinked before this call, and is not in the result, has no readers and gets none.
     pub(crate) fn scan(add_all: impl FnOnce(&mut Self)) -> Self {
-        // SeqCst: step 2 of the reclaimer.
-        fence(Ordering::SeqCst);
-        #[cfg(leasehold_loom)]
-        modelled::before_scan();
+        begin_scan();
         let mut protected = Self(Vec::new());
         add_all(&mut protected);
         protected.0.sort_unstable();
@@ -167,10 +169,13 @@ impl Protected {
 
     #[inline]
     pub(crate) fn add(&mut self, hazard: &Hazard) {
-        // Acquire: pairs with the Release in `Hazard::clear`, or with that of a later address.
-        let address = hazard.0.load(Ordering::Acquire);
-        if !address.is_null() {
-            self.0.push((address.addr() as u64, ptr::from_ref(hazard).addr()));
+        self.insert(hazard.scanned_address(), hazard);
+    }
+
+    #[inline]
+    fn insert(&mut self, address: usize, hazard: &Hazard) {
+        if address != 0 {
+            self.0.push((address as u64, ptr::from_ref(hazard).addr()));
         }
     }
 

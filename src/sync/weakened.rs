@@ -102,7 +102,7 @@ struct Between {
 }
 
 loom::thread_local! {
-    /// In a process that weakens a sequentially consistent operation. Otherwise the fence stands where it is called.
+    /// For a fence that does not stand where it was requested.
     static BETWEEN: Cell<Between> = Cell::new(Between::default());
 }
 
@@ -118,11 +118,16 @@ fn change_between(change: impl FnOnce(&mut Between)) {
 /// Stands between a sequentially consistent store and the next such load.
 pub(crate) fn seq_cst() {
     if Request::get().weakens_seq_cst() {
-        change_between(|between| between.is_due = !between.is_store_weakened);
+        seq_cst_at_next_load();
     } else {
         // SeqCst: as strong as the store and the load.
         atomic::fence(Ordering::SeqCst);
     }
+}
+
+/// Like [`seq_cst`], but the fence waits for the thread's next sequentially consistent load.
+pub(crate) fn seq_cst_at_next_load() {
+    change_between(|between| between.is_due = !between.is_store_weakened);
 }
 
 #[track_caller]
@@ -139,7 +144,7 @@ pub(crate) fn fence(order: Ordering) {
 #[track_caller]
 fn for_load(order: Ordering) -> Ordering {
     let part = weakened_part();
-    if order == Ordering::SeqCst && part.is_none() && Request::get().weakens_seq_cst() {
+    if order == Ordering::SeqCst && part.is_none() {
         let mut is_due = false;
         change_between(|between| is_due = core::mem::take(&mut between.is_due));
         if is_due {

@@ -78,6 +78,13 @@ pub struct LeaseGuard<'t, K: Key, S: BuildHasher = DefaultHashBuilder, C: Clock 
 }
 
 impl<'t, K: Key, S: BuildHasher, C: Clock> LeaseGuard<'t, K, S, C> {
+    /// Makes the check by which `Leases` confirms a token, for a model.
+    #[cfg(leasehold_loom)]
+    #[doc(hidden)]
+    pub fn is_unchanged(&self) -> bool {
+        self.engine.is_unchanged(&self.handle)
+    }
+
     #[inline]
     pub(crate) fn new(engine: &'t Engine<K, S, C>, handle: Handle) -> Self {
         Self { engine, handle }

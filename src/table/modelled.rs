@@ -11,6 +11,7 @@ use crate::table::expiry::schedule::Schedule;
 use crate::table::grant::Grant;
 use crate::table::lease_table::LeaseTable;
 use crate::table::store::hash::{Hash, Seeded};
+use crate::table::store::page::Page;
 use crate::table::store::word::{DEADLINE_MAX, TAG_MASK};
 use crate::table::waiting::waiters::Request;
 
@@ -74,10 +75,49 @@ impl<K: Key, S: BuildHasher, C> LeaseTable<K, S, C> {
         self.engine.page(hash, &self.engine.pin()).raise_top(DEADLINE_MAX);
     }
 
-    /// Scans for worn pages that have rested, and leaves them ready.
+    /// Scans for retired and worn pages, and leaves them ready.
     #[doc(hidden)]
-    pub fn restart_rested_pages(&self) {
-        self.engine.arena.0.restart_rested(&self.engine.stripes);
+    pub fn refill_spare_pages(&self) {
+        let engine = &self.engine;
+        engine.arena.0.refill(engine.limits.window(0), &engine.stripes, &engine.pin());
+    }
+
+    /// Returns whether a page that was [worn out](Self::wear_out_beside) has restarted since.
+    ///
+    /// # Safety
+    ///
+    /// `page` is the [address](Place::page) of a page of this table.
+    #[doc(hidden)]
+    #[must_use]
+    pub unsafe fn has_restarted(&self, page: usize) -> bool {
+        // SAFETY: by the contract.
+        unsafe { self.page_at(page) }.top() < DEADLINE_MAX
+    }
+
+    /// Leaves the calling thread's hazard pointer idle on a page, so that its next peek there has no fence.
+    ///
+    /// # Safety
+    ///
+    /// `page` is the [address](Place::page) of a page of this table.
+    #[doc(hidden)]
+    pub unsafe fn peek_at(&self, page: usize) {
+        // SAFETY: by the contract.
+        let peek = unsafe { self.page_at(page) }.begin_peek(&self.engine.stripes);
+        assert!(peek.is_some(), "the thread has a stripe, and is in no peek");
+    }
+
+    /// Moves the calling thread's hazard pointer off its page, as a peek at another page does.
+    #[doc(hidden)]
+    pub fn forget_last_peek(&self) {
+        self.engine.stripes.forget_last_peek();
+    }
+
+    /// # Safety
+    ///
+    /// `page` is the [address](Place::page) of a page of this table.
+    unsafe fn page_at(&self, page: usize) -> &Page<K> {
+        // SAFETY: pages live as long as their table, and the provenance of all chunks was exposed.
+        unsafe { &*ptr::with_exposed_provenance(page) }
     }
 
     /// Inserts and grants a key without a pin, as a thread does that has found this page long ago.
@@ -97,11 +137,11 @@ impl<K: Key, S: BuildHasher, C> LeaseTable<K, S, C> {
         C: crate::clock::Clock,
     {
         let engine = &self.engine;
-        // SAFETY: pages live as long as their table, and the provenance of all chunks was exposed.
-        let page = unsafe { &*ptr::with_exposed_provenance(page) };
+        // SAFETY: by the contract.
+        let page = unsafe { self.page_at(page) };
         let request =
             Request { holder, ticks: engine.rate.ticks_floor(term), now: engine.clock.now() };
-        let peek = engine.stripes.begin_peek(page)?;
+        let peek = page.begin_peek(&engine.stripes)?;
         let handle =
             engine.grant_new::<K>(page, Hash::of(&engine.hasher, key), key, request, &peek)?;
         Some(Grant::new(engine.id, handle.id()))

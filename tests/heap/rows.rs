@@ -51,7 +51,7 @@ impl Row {
 
 pub(super) const ROWS: &[Row] = &[
     Row::new("LeaseTable", 320, |clock| lease_table(new_table(clock))).needs_time(),
-    // It grows by a quarter at a time, and real time decides how many worn pages rest at once.
+    // It grows by a quarter at a time.
     Row {
         slack: 192 << 10,
         ..Row::new("LeaseTable, retaining", 3_200, |clock| lease_table(retaining(clock)))

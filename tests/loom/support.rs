@@ -161,6 +161,32 @@ pub(crate) fn table_with<S: BuildHasher + Send + Sync + 'static>(
         .unwrap()
 }
 
+/// Where a thread's hazard pointer is when its peek begins.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Peek {
+    /// On another page, so the peek fences and confirms it.
+    First,
+    /// Idle on this page, so the peek only marks it as active.
+    Repeated,
+}
+
+impl Peek {
+    pub(crate) const BOTH: [Self; 2] = [Self::First, Self::Repeated];
+
+    /// Makes the calling thread's next peek at a page one of this kind.
+    ///
+    /// # Safety
+    ///
+    /// `page` is the address of a page of this table.
+    pub(crate) unsafe fn prepare(self, table: &Table, page: usize) {
+        match self {
+            Self::First => table.forget_last_peek(),
+            // SAFETY: by the contract.
+            Self::Repeated => unsafe { table.peek_at(page) },
+        }
+    }
+}
+
 /// Makes the table know a key, and leaves it free.
 pub(crate) fn touch(table: &Table, key: u64) {
     table.try_acquire(&key, holder(9), TERM).unwrap().release().unwrap();

@@ -1,7 +1,7 @@
 //! `LeaseTable`: its pages, wait queues, sweeps and events, and the clocks.
 
 use std::pin::pin;
-use std::sync::mpsc;
+use std::sync::{Barrier, mpsc};
 use std::thread;
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ fn tokens_rise_while_pages_are_reused() {
     });
 }
 
-/// Integer keys are compared without a hazard pointer.
+/// Integer keys are compared without a pin.
 #[test]
 fn threads_race_for_integer_keys() {
     let table = LeaseTable::<u64>::new();
@@ -61,6 +61,40 @@ fn threads_race_for_integer_keys() {
         (0..4).filter_map(try_key).collect::<Vec<_>>()
     });
     assert_eq!(held.iter().flatten().filter(|lease| lease.check().is_ok()).count(), 4);
+}
+
+/// Both threads peek at the only page, and wear it out.
+#[test]
+fn grants_race_with_restarts_of_their_page() {
+    const LONGEST_TERM: Duration = Duration::from_secs(13 * 86_400);
+    const ROUNDS: usize = 80;
+    /// The ticks of a page cover 51 days.
+    const TERMS_PER_PAGE: usize = 3;
+    const PAGE_BYTES: usize = 64 + 48 * 32;
+    let clock = ManualClock::new();
+    let table = LeaseTable::<u64>::builder().small().clock(clock.clone()).build().unwrap();
+    let round = Barrier::new(2);
+    let tokens = on_two_threads(|_| {
+        let holder = HolderId::mint();
+        let race = |_| {
+            if round.wait().is_leader() {
+                clock.advance(2 * LONGEST_TERM);
+            }
+            round.wait();
+            let lease = table.try_acquire(&0, holder, LONGEST_TERM).ok()?;
+            table.check(lease.into_grant()).ok()
+        };
+        Vec::from_iter((0..ROUNDS).map(race))
+    });
+    let mut last = None;
+    for (one, other) in tokens[0].iter().zip(&tokens[1]) {
+        let winner = one.xor(*other);
+        assert!(winner > last, "{one:?} and {other:?}, after {last:?}");
+        last = winner;
+    }
+    // No two of these terms have a tick in common, so without restarts they would not fit into the pages.
+    let pages = table.memory_bytes() / PAGE_BYTES;
+    assert!(pages * TERMS_PER_PAGE < ROUNDS, "{pages} pages, of which none may have restarted");
 }
 
 #[test]

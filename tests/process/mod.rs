@@ -4,6 +4,7 @@ mod fork;
 mod huge_pages;
 #[cfg(not(leasehold_tiny))]
 mod idle;
+mod idle_hazards;
 mod lock;
 mod lock_free;
 mod log;

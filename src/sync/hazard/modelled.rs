@@ -9,13 +9,12 @@ use core::cell::Cell;
 
 use loom::sync::atomic::{AtomicU64, Ordering};
 
-use crate::sync::seq_cst;
+use crate::sync::weakened::seq_cst_at_next_load;
 
 #[derive(Default)]
 struct Order {
     protections: AtomicU64,
     scans: AtomicU64,
-    peeks_and_rests: AtomicU64,
 }
 
 loom::lazy_static! {
@@ -25,7 +24,6 @@ loom::lazy_static! {
 std::thread_local! {
     /// Not loom's thread-local: all threads of a model share this one.
     static IS_FENCED: Cell<bool> = const { Cell::new(false) };
-    static IS_DRAINED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Makes the models of the calling test rely on the real orderings of hazard pointers.
@@ -33,23 +31,10 @@ pub fn fence_hazard_pointers() {
     IS_FENCED.set(true);
 }
 
-/// Gives the models of the calling test the guarantee of a worn page's rest. Other scans may still miss a peek.
-pub fn drain_store_buffers() {
-    IS_DRAINED.set(true);
-}
-
-/// Orders an unfenced hazard pointer and the end of a rest, which both call this: either the peek sees the wiped page,
-/// or the scan sees the hazard pointer.
-pub(crate) fn order_peek_and_rest() {
-    if IS_DRAINED.get() {
-        // AcqRel: the later call acquires the earlier one.
-        ORDER.peeks_and_rests.fetch_add(1, Ordering::AcqRel);
-    }
-}
-
 pub(super) fn after_protect() {
     if IS_FENCED.get() {
-        return seq_cst();
+        // A fence right here would make up for a missing confirming load.
+        return seq_cst_at_next_load();
     }
     // Release, Acquire: each pairs with `before_scan`. Read-modify-writes read the latest value.
     ORDER.protections.fetch_add(1, Ordering::Release);

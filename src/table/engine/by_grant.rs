@@ -56,7 +56,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let page = self.peek(id.hash);
         // Read here, the clock overlaps with the cache miss on the page.
         let now = self.clock.now();
-        let peek = self.stripes.begin_peek(page)?;
+        let peek = page.begin_peek(&self.stripes)?;
         let (slot, word) = page.peek_identity(id.hash, id.identity())?;
         // The time of a draft is after every deadline (invariant P7).
         let time = page.time(now);

@@ -55,7 +55,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         // In this order, as a renewal after the reading of the clock would leave more than a term.
         let expected = handle.word();
         let now = self.clock.now();
-        let _peek = self.stripes.begin_peek(page)?;
+        let _peek = page.begin_peek(&self.stripes)?;
         let word = slot.word();
         // A check does not depend on whether others wait for the resource.
         if word.unwaited() == expected && handle.is_in(slot) {
@@ -79,7 +79,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         }
         let (page, slot) = self.deref(handle);
         let now = self.clock.now();
-        let Some(peek) = self.stripes.begin_peek(page) else {
+        let Some(peek) = page.begin_peek(&self.stripes) else {
             return self.renew_slow(handle.id, ticks, Some(handle));
         };
         let word = slot.word();
@@ -147,7 +147,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     #[cfg_attr(not(debug_assertions), inline(always))]
     fn release_fast(&self, handle: &Handle) -> bool {
         let (page, slot) = self.deref(handle);
-        let Some(peek) = self.stripes.begin_peek(page) else { return false };
+        let Some(peek) = page.begin_peek(&self.stripes) else { return false };
         let word = handle.word();
         // Relaxed: it only says how recently the resource was used; `Handle::word` has acquired it.
         let since = handle.since.load(Ordering::Relaxed);

@@ -23,6 +23,7 @@ use core::time::Duration;
 use crate::clock::Clock;
 use crate::key::Key;
 use crate::mem::prefetch::prefetch;
+use crate::sync::hazard::sticky::Idle;
 use crate::sync::panics::catch;
 use crate::table::engine::replace::Evict;
 use crate::table::engine::shard::Ctx;
@@ -203,8 +204,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             }
         }
         // Other threads may have yet to report what they have ended. Each protects the lease's page until then, so
-        // wait for the protections that the first scan finds.
-        let protected = self.stripes.scan_hazards();
+        // wait for the protections that the first scan finds. An idle hazard pointer may never change.
+        let protected = self.stripes.scan_hazards(Idle::Ignored);
         let reporting = match reporting {
             Some(earlier) => {
                 earlier.retain_lasting(&protected);

@@ -12,6 +12,7 @@ use crate::clock::TickRate;
 use crate::counters::stripes::Stripes;
 use crate::id::HolderId;
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering, fence};
+use crate::sync::hazard::sticky::Idle;
 use crate::sync::panics::catch;
 use crate::sync::pin::Pinned;
 use crate::sync::queue::SegQueue;
@@ -477,7 +478,7 @@ impl<K> Hub<K> {
         let causes = recipient.causes();
         let mut switching = self.switching.lock();
         switching.push(self.add(recipient, &stripes.pin()));
-        let protected = stripes.scan_hazards();
+        let protected = stripes.scan_hazards(Idle::Ignored);
         switching.retain(|list| protected.contains(list.0.cast()));
         // SeqCst: before the looks at the words; see `reports`.
         let before = self.reported.fetch_or(causes.bits(), Ordering::SeqCst);

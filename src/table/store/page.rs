@@ -20,6 +20,7 @@ pub(crate) mod modelled;
 use core::borrow::Borrow;
 use core::ptr;
 
+use crate::counters::stripes::{Peek, Stripes};
 use crate::mem::prefetch::prefetch;
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use crate::sync::pin::Pinned;
@@ -163,6 +164,12 @@ impl<K> Page<K> {
         &self.slots
     }
 
+    /// Begins a peek at this page, as [`Stripes::begin_peek`] describes.
+    #[inline(always)]
+    pub(crate) fn begin_peek<'s>(&self, stripes: &'s Stripes) -> Option<Peek<'s>> {
+        stripes.begin_peek(ptr::from_ref(self).cast(), &self.floor)
+    }
+
     /// Prefetches all cache lines of the page.
     pub(crate) fn prefetch(&self) {
         for line in (0..size_of::<Self>()).step_by(64) {
@@ -304,7 +311,7 @@ impl<K> Page<K> {
     /// Begins a life, as a draft without keys. The page is private, but handles of earlier lives still load from it.
     pub(crate) fn begin(&self, base: u64, floor: u64, hash_range: HashRange) {
         // Release, both: a handle of an earlier life that loads one of these finds, at its second look at the word,
-        // that its life is over (invariant P4).
+        // that its life is over (invariant P4). The floor also passes on the release of `wipe`.
         self.base.store(base, Ordering::Release);
         self.floor.store(floor | DRAFT, Ordering::Release);
         // Relaxed, all: published by the Release of a successor or a directory entry.
@@ -321,14 +328,14 @@ impl<K> Page<K> {
     /// Makes every word free and frozen, and marks the page as a draft, so that no peek acts on it. The page is private,
     /// and its keys were dropped.
     pub(crate) fn wipe(&self) {
-        // Relaxed: the fence that begins the rest follows.
-        self.floor.store(DRAFT, Ordering::Relaxed);
         for slot in &self.slots {
             slot.forget_key(slot.word());
         }
+        // Release: a peek whose hazard pointer is confirmed by this floor, or a later one, finds no earlier word.
+        self.floor.store(DRAFT, Ordering::Release);
     }
 
-    /// Lets the next life begin at tick 0. The page has rested and was then found unprotected, or its table has no peeks.
+    /// Lets the next life begin at tick 0. The page was wiped and then found unprotected, or its table has no peeks.
     pub(crate) fn restart(&self) {
         // Relaxed: the page is private.
         self.top.store(0, Ordering::Relaxed);

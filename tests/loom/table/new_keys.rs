@@ -7,7 +7,7 @@ use leasehold::clock::ManualClock;
 use leasehold::table::Grant;
 use loom::thread;
 
-use crate::support::{Racer, TERM, Table, explore, holder, keys_at, table};
+use crate::support::{Peek, Racer, TERM, Table, explore, holder, keys_at, table};
 
 /// An insertion without a pin has fewer loads than this.
 const LOADS_MAX: usize = 24;
@@ -25,11 +25,13 @@ fn assert_one_lease(table: &Table, key: u64, grants: [Option<Grant>; 2]) {
 /// Stalls an insertion of `key` after each of its loads in turn. Meanwhile another thread runs `change`, and then
 /// requests the key too. `prepare` returns the page in which the insertion begins.
 fn stall_insertion(key: u64, prepare: fn(&Table) -> usize, change: fn(&Table)) {
-    leasehold::drain_store_buffers();
-    for loads in 0..LOADS_MAX {
+    leasehold::fence_hazard_pointers();
+    for (loads, peek) in (0..LOADS_MAX).flat_map(|loads| Peek::BOTH.map(|peek| (loads, peek))) {
         explore(0, &["one lease"], move |outcomes| {
             let table = table(&ManualClock::new());
             let page = prepare(&table);
+            // SAFETY: `prepare` returns a page of this table.
+            unsafe { peek.prepare(&table, page) };
             let other = table.clone();
             // It runs only when it is joined.
             let rival = thread::spawn(move || {
@@ -92,17 +94,21 @@ fn new_key_in_the_page_of_other_hashes() {
 
 /// Races an insertion into a replaced page with the thread that copies the key's lease there, and opens it. `retire`
 /// replaces the first page.
-fn against_next_life(retire: fn(&Table)) {
+fn against_next_life(peek: Peek, retire: fn(&Table, usize)) {
     let [key, _] = neighbours();
     explore(1, &["used again"], move |outcomes| {
         let table = table(&ManualClock::new());
         let page = with_a_neighbour(&table);
-        retire(&table);
+        table.forget_last_peek();
+        retire(&table, page);
         let theirs = take(&table, key, 2);
         let (inserter, replacer) = (table.clone(), table.clone());
         let (mine, ()) = outcomes.race_two(
             // SAFETY: it is a page of this table.
-            move || unsafe { inserter.grant_new_in(page, &key, holder(1), TERM) },
+            move || unsafe {
+                peek.prepare(&inserter, page);
+                inserter.grant_new_in(page, &key, holder(1), TERM)
+            },
             move || replacer.evict_beside(&key),
         );
         assert_one_lease(&table, key, [mine, theirs]);
@@ -115,19 +121,24 @@ fn against_next_life(retire: fn(&Table)) {
 
 #[test]
 fn new_key_against_a_draft() {
-    against_next_life(|table| table.evict_beside(&0));
+    for peek in Peek::BOTH {
+        against_next_life(peek, |table, _| table.evict_beside(&0));
+    }
 }
 
-/// The insertion begins after the scan that has ended the page's rest. The next life has the floor of the first.
+/// The insertion begins after the scan that has restarted the page. The next life has the floor of the first.
 #[test]
 fn new_key_against_restart() {
-    against_next_life(|table| {
-        for _ in 0..2 {
+    leasehold::fence_hazard_pointers();
+    for peek in Peek::BOTH {
+        against_next_life(peek, |table, page| {
             table.wear_out_beside(&0);
             table.evict_beside(&0);
-        }
-        table.restart_rested_pages();
-    });
+            table.refill_spare_pages();
+            // SAFETY: it is a page of this table.
+            assert!(unsafe { table.has_restarted(page) });
+        });
+    }
 }
 
 /// One of the two may publish the other's slot, or fail to announce its own.

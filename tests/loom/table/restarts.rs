@@ -1,4 +1,7 @@
 //! A thread stalls in a peek, while its page wears out, restarts, and has the same word again for another key.
+//!
+//! Each model runs for a first peek and for a repeated one. Every execution restarts the page: during the stall, or else
+//! once the hazard pointer that held it back has moved.
 
 use std::borrow::Borrow;
 use std::cell::Cell;
@@ -13,7 +16,7 @@ use leasehold::table::{LeaseGuard, Revoke, TryAcquireError};
 use leasehold::{IntoKey, Leases};
 use loom::thread;
 
-use crate::support::{Identity, TERM, Table, explore, holder, keys_at, table};
+use crate::support::{Identity, Peek, TERM, Table, explore, holder, keys_at, table};
 
 /// Every peek has reached its CAS or its second load within this many loads.
 const LOADS_MAX: usize = 32;
@@ -35,34 +38,46 @@ struct Scene<'a> {
     lease: Option<LeaseGuard<'a, u64, Identity, ManualClock>>,
     /// Called right before the operation that stalls.
     start: &'a mut dyn FnMut(),
+    /// Whether the page restarted during the stall; `None` before the stall.
+    is_restarted: &'a Cell<Option<bool>>,
 }
 
-/// Replaces the only page until the first one is in use again, unless a thread protects it. Returns whether it is.
-fn restart(table: &Table, key: u64) -> bool {
-    let first = table.place_of(&key).page;
-    for _ in 0..3 {
+/// Wears out the only page and its successors, until the page `first` is in use again. Returns whether it is.
+fn restart(table: &Table, key: u64, first: usize) -> bool {
+    (0..3).any(|_| {
         table.wear_out_beside(&key);
         table.evict_beside(&key);
-    }
-    table.place_of(&key).page == first
+        table.place_of(&key).page == first
+    })
 }
 
-/// Stalls `peek` after each of its loads in turn, and checks that it leaves the new key alone.
-fn against_restart(word: Word, peek: fn(Scene<'_>)) {
-    leasehold::drain_store_buffers();
-    let has_restarted = Arc::new(AtomicBool::new(false));
-    for loads in 0..LOADS_MAX {
-        let has_restarted = has_restarted.clone();
-        explore(0, &["unharmed"], move |outcomes| {
-            has_restarted.fetch_or(stall_once(word, peek, loads), Relaxed);
-            outcomes.reach("unharmed");
-        });
-    }
-    assert!(has_restarted.load(Relaxed), "an unprotected page restarts");
+/// Asserts that only the calling thread's hazard pointer has kept a worn page from restarting.
+fn assert_restarts_without_the_peek(table: &Table, key: u64, page: usize) {
+    table.forget_last_peek();
+    restart(table, key, page);
+    // SAFETY: all callers pass a page of this table.
+    assert!(unsafe { table.has_restarted(page) }, "an unprotected page restarts");
 }
 
-/// Runs one execution. Returns whether the page restarted.
-fn stall_once(word: Word, peek: fn(Scene<'_>), loads: usize) -> bool {
+/// Stalls `operation` after each of its loads in turn, and checks that it leaves the new key alone.
+fn against_restart(word: Word, operation: fn(Scene<'_>)) {
+    leasehold::fence_hazard_pointers();
+    for peek in Peek::BOTH {
+        let has_restarted = Arc::new(AtomicBool::new(false));
+        for loads in 0..LOADS_MAX {
+            let has_restarted = has_restarted.clone();
+            explore(0, &["unharmed"], move |outcomes| {
+                has_restarted.fetch_or(stall_once(word, peek, operation, loads), Relaxed);
+                outcomes.reach("unharmed");
+            });
+        }
+        let is_unprotected_at_first = peek == Peek::First;
+        assert_eq!(has_restarted.load(Relaxed), is_unprotected_at_first, "a restart in a stall");
+    }
+}
+
+/// Runs one execution. Returns whether the page restarted during the stall.
+fn stall_once(word: Word, peek: Peek, operation: fn(Scene<'_>), loads: usize) -> bool {
     let [old, new] = keys_at("", 0);
     let clock = ManualClock::new();
     let table = table(&clock);
@@ -72,14 +87,17 @@ fn stall_once(word: Word, peek: fn(Scene<'_>), loads: usize) -> bool {
         clock.advance(2 * TERM);
     }
     let is_restarted = Rc::new(Cell::new(None));
+    let page = table.place_of(&old).page;
     let mut start = || {
+        // SAFETY: it is a page of this table.
+        unsafe { peek.prepare(&table, page) };
         // Spawned before the peek, so that its scans may miss the hazard pointer. It runs only when it is joined.
         let table = table.clone();
         let restarter = thread::spawn(move || {
             if word == Word::Held {
                 _ = table.revoke(&old, Revoke::Now);
             }
-            let is_restarted = restart(&table, new);
+            let is_restarted = restart(&table, new, page);
             let lease = table.try_acquire(&new, holder(2), TERM).unwrap();
             if word != Word::Released {
                 lease.into_grant();
@@ -90,13 +108,16 @@ fn stall_once(word: Word, peek: fn(Scene<'_>), loads: usize) -> bool {
         let wait = move || is_restarted.set(Some(restarter.join().unwrap()));
         leasehold::stall_after_loads(loads, Box::new(wait));
     };
-    peek(Scene { table: &table, old, lease, start: &mut start });
+    operation(Scene { table: &table, old, lease, start: &mut start, is_restarted: &is_restarted });
     // The operation may have had fewer loads.
     while is_restarted.get().is_none() {
         _ = table.filed_pages();
     }
     let remaining = table.inspect(&new).map(|lease| lease.remaining);
     assert_eq!(remaining, (word != Word::Released).then_some(TERM), "the new key's lease");
+    if is_restarted.get() == Some(false) {
+        assert_restarts_without_the_peek(&table, new, page);
+    }
     is_restarted.get() == Some(true)
 }
 
@@ -129,7 +150,7 @@ fn grant_to_a_holder_against_restart() {
 
 #[test]
 fn rejection_by_key_against_restart() {
-    against_restart(Word::Held, |Scene { table, old, lease, start }| {
+    against_restart(Word::Held, |Scene { table, old, lease, start, .. }| {
         let token = lease.unwrap().into_grant().token();
         start();
         if let Err(TryAcquireError::Held(held)) = table.try_acquire(&old, holder(3), TERM) {
@@ -140,7 +161,7 @@ fn rejection_by_key_against_restart() {
 
 #[test]
 fn rejection_by_resource_against_restart() {
-    against_restart(Word::Held, |Scene { table, old, lease, start }| {
+    against_restart(Word::Held, |Scene { table, old, lease, start, .. }| {
         let token = lease.unwrap().into_grant().token();
         let resource = table.resource(&old).unwrap();
         start();
@@ -156,6 +177,18 @@ fn check_against_restart() {
         let lease = lease.unwrap();
         start();
         assert!(lease.check().is_err(), "it had expired before the check");
+        lease.into_grant();
+    });
+}
+
+#[test]
+fn confirmation_of_a_token_against_restart() {
+    against_restart(Word::Held, |Scene { lease, start, is_restarted, .. }| {
+        let lease = lease.unwrap();
+        start();
+        if lease.is_unchanged() {
+            assert_ne!(is_restarted.get(), Some(true), "it may have read another key's word");
+        }
         lease.into_grant();
     });
 }
@@ -248,20 +281,31 @@ impl Eq for Hooked {}
 #[test]
 fn a_key_that_calls_the_table_against_restart() {
     let [old, new] = keys_at("", 0);
-    explore(0, &["unharmed"], move |outcomes| {
-        let table = table(&ManualClock::new());
-        let ended = table.try_acquire(&old, holder(1), TERM).unwrap().into_grant();
-        table.release(ended).unwrap();
-        let nested = table.clone();
-        HOOK.set(Some(Box::new(move || {
-            assert!(nested.check(ended).is_err());
-            restart(&nested, new);
-            drop(nested.try_acquire(&new, holder(2), TERM).unwrap());
-        })));
-        let grant = table.try_acquire(&Hooked(old), holder(3), TERM).unwrap().into_grant();
-        assert!(HOOK.take().is_none(), "the key was compared");
-        assert!(table.inspect(&new).is_none(), "the new key is free");
-        assert!(table.check(grant).is_ok());
-        outcomes.reach("unharmed");
-    });
+    leasehold::fence_hazard_pointers();
+    for peek in Peek::BOTH {
+        explore(0, &["unharmed"], move |outcomes| {
+            let table = table(&ManualClock::new());
+            let ended = table.try_acquire(&old, holder(1), TERM).unwrap().into_grant();
+            table.release(ended).unwrap();
+            let page = table.place_of(&old).page;
+            // SAFETY: it is a page of this table.
+            unsafe { peek.prepare(&table, page) };
+            let nested = table.clone();
+            HOOK.set(Some(Box::new(move || {
+                assert!(nested.check(ended).is_err());
+                // A peek at the successor would move the hazard pointer there.
+                nested.wear_out_beside(&new);
+                nested.evict_beside(&new);
+                assert!(nested.check(ended).is_err());
+                restart(&nested, new, page);
+                drop(nested.try_acquire(&new, holder(2), TERM).unwrap());
+            })));
+            let grant = table.try_acquire(&Hooked(old), holder(3), TERM).unwrap().into_grant();
+            assert!(HOOK.take().is_none(), "the key was compared");
+            assert!(table.inspect(&new).is_none(), "the new key is free");
+            assert!(table.check(grant).is_ok());
+            assert_restarts_without_the_peek(&table, new, page);
+            outcomes.reach("unharmed");
+        });
+    }
 }

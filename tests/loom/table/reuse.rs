@@ -1,5 +1,7 @@
 //! Operations without a pin, while the page that they look at begins another life.
 
+use std::cell::Cell;
+use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
@@ -8,7 +10,8 @@ use leasehold::table::{LeaseTable, Revoke, TryAcquireError};
 use loom::thread;
 
 use crate::support::{
-    Collide, Hooked, TERM, Table, assert_full, explore, holder, keys_at, table, table_with, touch,
+    Collide, Hooked, Peek, TERM, Table, assert_full, explore, holder, keys_at, table, table_with,
+    touch,
 };
 
 /// The ticks after which the last use of a resource is no longer recent.
@@ -97,6 +100,51 @@ fn grant_against_reuse() {
         outcomes.reach(if is_kept { "kept" } else { "created again" });
         lease.into_grant();
     });
+}
+
+/// A repeated peek has no fence, so only its CAS shows a scan that the hazard pointer is active (invariant P3). The
+/// grant stalls after each of its loads, while another key is to get its slot and its stamp in the page's next life.
+#[test]
+fn repeated_peek_against_reuse() {
+    const LOADS_MAX: usize = 32;
+    leasehold::fence_hazard_pointers();
+    let [old, new] = keys_at("", 0);
+    let was_reused = Arc::new(Mutex::new(Vec::new()));
+    for loads in 0..LOADS_MAX {
+        let was_reused = was_reused.clone();
+        explore(0, &["unharmed"], move |outcomes| {
+            let table = table(&ManualClock::new());
+            // Known, but never granted, so that both leases have the first stamp.
+            drop(table.resource(&old).unwrap());
+            let page = table.place_of(&old).page;
+            // SAFETY: it is a page of this table.
+            unsafe { Peek::Repeated.prepare(&table, page) };
+            let other = table.clone();
+            // It runs only when it is joined.
+            let rival = thread::spawn(move || {
+                _ = other.revoke(&old, Revoke::Now);
+                other.evict_beside(&new);
+                other.evict_beside(&new);
+                take(&other, new, 2);
+                other.place_of(&new).page == page
+            });
+            let is_reused = Rc::new(Cell::new(None));
+            let result = is_reused.clone();
+            let wait = move || result.set(Some(rival.join().unwrap()));
+            leasehold::stall_after_loads(loads, Box::new(wait));
+            take(&table, old, 1);
+            // The grant may have had fewer loads.
+            while is_reused.get().is_none() {
+                _ = table.filed_pages();
+            }
+            assert_eq!(table.inspect(&new).unwrap().holder, Some(holder(2)));
+            was_reused.lock().unwrap().extend(is_reused.get());
+            outcomes.reach("unharmed");
+        });
+    }
+    let was_reused = was_reused.lock().unwrap();
+    assert!(was_reused[0], "an idle hazard pointer holds back only a worn page");
+    assert!(was_reused.contains(&false), "an active one holds back any page");
 }
 
 /// A thread grants without a pin, and stores its holder id. Then its page begins another life, with another lease in the

@@ -12,18 +12,20 @@
 //!
 //! Handles may still point to the page, and do not hold it up: they find in the words of the next life that their lease
 //! is over. For that, no word's value may come back (invariant P2). So a page's next life begins above every tick of its
-//! earlier ones. A page that has used up its range of ticks is [worn](super::worn), and restarts after a short rest.
+//! earlier ones. A page that has used up its range of ticks is *worn*. It is wiped, and restarts at tick 0 once a second
+//! scan has found no hazard pointer to it, not even an idle one. "Restarting a worn page" in
+//! `docs/internals/protocol.md` has the proof.
 
 use core::ptr::{self, NonNull};
 
 use crate::counters::stripes::Stripes;
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
+use crate::sync::hazard::sticky::Idle;
 use crate::sync::pin::Pinned;
 use crate::sync::std_arc::Arc;
 use crate::table::store::hash_range::HashRange;
 use crate::table::store::memory::chunk::{Chunk, ChunkPolicy};
 use crate::table::store::memory::retired::RetiredPages;
-use crate::table::store::memory::worn::WornPages;
 use crate::table::store::page::Page;
 use crate::table::store::word::{TICK_BITS, TICK_MAX, TICK_SLACK};
 
@@ -45,7 +47,7 @@ pub(crate) struct TickWindow {
     pub(crate) reach: u64,
     /// The longest term, in ticks.
     pub(crate) max_term: u64,
-    /// Whether every life begins at tick 0, without a rest. That is safe only if no operation on the table is unpinned.
+    /// Whether every life begins at tick 0, without a wipe. That is safe only if no operation on the table is unpinned.
     pub(crate) restarts: bool,
 }
 
@@ -96,7 +98,8 @@ pub(crate) struct Arena<K> {
     /// The memory of all chunks.
     bytes: AtomicU64,
     retired: RetiredPages,
-    worn: WornPages,
+    /// The wiped pages that wait for their restart. The idle hazard pointer of each stripe holds back at most one.
+    worn: RetiredPages,
 }
 
 // SAFETY: the stack and the chunks are atomics, and only one thread has a page that was taken. Keys are dropped only by
@@ -113,8 +116,8 @@ impl<K> Arena<K> {
             stale: AtomicPtr::new(ptr::null_mut()),
             chunks: AtomicPtr::new(ptr::null_mut()),
             bytes: AtomicU64::new(0),
-            retired: RetiredPages::new(),
-            worn: WornPages::new(),
+            retired: RetiredPages::new(Idle::Ignored),
+            worn: RetiredPages::new(Idle::Protects),
         }
     }
 
@@ -141,11 +144,7 @@ impl<K> Arena<K> {
     {
         loop {
             // 1. Refill the stack, and take a page from it, or else a new one.
-            self.reclaim(window, stripes);
-            if core::mem::needs_drop::<K>() {
-                self.empty_stale(window, pinned);
-            }
-            self.restart_rested(stripes);
+            self.refill(window, stripes, pinned);
             let page = Self::pop(&self.ready, pinned).unwrap_or_else(|| self.allocate());
             let blank = Blank { arena: self, page };
             if window.restarts {
@@ -156,13 +155,22 @@ impl<K> Arena<K> {
             let floor = next_floor(blank.page());
             if floor > window.floor_max() {
                 // SAFETY: a blank owns its page.
-                unsafe { self.rest(blank.into_page()) };
+                unsafe { self.retire_worn(blank.into_page()) };
                 continue;
             }
             // 3. Begin its next life above all ticks since its restart.
             blank.page().begin(window.now.wrapping_sub(floor + window.reach), floor, hash_range);
             return blank;
         }
+    }
+
+    /// Moves retired, stale and worn pages towards the stack of ready ones.
+    pub(crate) fn refill(&self, window: TickWindow, stripes: &Stripes, pinned: &Pinned) {
+        self.reclaim(window, stripes);
+        if core::mem::needs_drop::<K>() {
+            self.empty_stale(window, pinned);
+        }
+        self.restart_worn(stripes);
     }
 
     /// Takes back a page that is not reachable any more. It is reused when no hazard pointer protects it.
@@ -200,7 +208,7 @@ impl<K> Arena<K> {
         }
     }
 
-    /// Puts a private page without keys on the stack, unless it must rest first.
+    /// Puts a private page without keys on the stack, unless it must restart first.
     ///
     /// # Safety
     ///
@@ -209,27 +217,28 @@ impl<K> Arena<K> {
         // SAFETY: pages live as long as the arena.
         if !window.restarts && next_floor(unsafe { page.as_ref() }) > window.floor_max() {
             // SAFETY: by the contract.
-            unsafe { self.rest(page) };
+            unsafe { self.retire_worn(page) };
         } else {
             // SAFETY: by the contract.
             unsafe { Self::push(&self.ready, page) };
         }
     }
 
-    /// Lets a private page without keys rest, as it has too few ticks left.
+    /// Wipes a private page without keys that has too few ticks left, and queues it for its restart.
     ///
     /// # Safety
     ///
     /// The page is of this arena, and the caller owns it.
-    unsafe fn rest(&self, page: NonNull<Page<K>>) {
+    unsafe fn retire_worn(&self, page: NonNull<Page<K>>) {
         // SAFETY: pages live as long as the arena.
         unsafe { page.as_ref() }.wipe();
-        self.worn.rest(page.cast());
+        self.worn.retire(page.cast());
     }
 
-    /// Restarts the worn pages that have rested, and moves them to the stack.
-    pub(crate) fn restart_rested(&self, stripes: &Stripes) {
-        self.worn.reclaim(stripes, &mut |page| {
+    /// Restarts the worn pages that no thread protects, if enough have gathered, and moves them to the stack.
+    fn restart_worn(&self, stripes: &Stripes) {
+        // Worn pages are rare, so their batch does not grow with the arena.
+        self.worn.reclaim(stripes, 0, &mut |page| {
             let page = page.cast::<Page<K>>();
             // SAFETY: pages live as long as the arena.
             unsafe { page.as_ref() }.restart();
@@ -467,14 +476,12 @@ mod tests {
 
     /// Each life wears its page out, and 64 pages are in use.
     #[test]
-    fn pages_that_wear_out_take_no_more_memory_than_their_rests() {
+    fn pages_that_wear_out_are_used_again() {
         let mut random = fastrand::Rng::with_seed(1);
-        let mut arena = arena();
-        arena.worn = WornPages::in_manual_time();
+        let arena = arena();
         let stripes = Stripes::new();
         let mut in_use = Vec::from_iter((0..64).map(|_| take(&arena, &stripes)));
         for life in 0..20_000 {
-            arena.worn.pass_a_rest();
             let replaced = &mut in_use[random.usize(..64)];
             replaced.page().raise_top(TICK_MAX - TICK_SLACK);
             *replaced = take(&arena, &stripes);
@@ -483,19 +490,36 @@ mod tests {
         }
     }
 
-    /// A draft that lost was never frozen. A peek that loaded one of its words during the rest could escape the scan.
+    /// A draft that lost was never frozen. A peek that loaded one of its words after the scan could act on it.
     #[test]
-    fn a_resting_page_has_only_frozen_words() {
+    fn a_worn_page_has_only_frozen_words_until_its_last_peeker_moves_on() {
         let arena = arena();
         let stripes = Stripes::new();
         let draft = take(&arena, &stripes).into_page();
         // SAFETY: pages live as long as the arena.
         let page = unsafe { draft.as_ref() };
         page.raise_top(TICK_MAX - TICK_SLACK);
+        // The pin gives the thread its stripe.
+        drop(stripes.pin());
+        drop(page.begin_peek(&stripes).unwrap());
         // SAFETY: the page is of this arena, and no other thread uses either.
         unsafe { Arena::push(&arena.ready, draft) };
         assert_ne!(take(&arena, &stripes).into_page(), draft, "it is worn");
         assert!(page.slots().iter().all(|slot| slot.word().is_frozen()));
+        // The batch grows with the thread's number, which depends on the other tests.
+        let wear_out_others = || {
+            for _ in 0..100 + stripes.scan_lines() {
+                let other = take(&arena, &stripes);
+                if other.page != draft {
+                    other.page().raise_top(TICK_MAX - TICK_SLACK);
+                }
+            }
+        };
+        wear_out_others();
+        assert!(page.top() >= TICK_MAX - TICK_SLACK, "an idle hazard pointer holds it back");
+        drop(take(&arena, &stripes).page().begin_peek(&stripes).unwrap());
+        wear_out_others();
+        assert!(page.top() < MARGIN, "it has restarted");
     }
 
     /// Otherwise no floor would be high enough for the page, and low enough for its leases.

@@ -7,4 +7,3 @@ pub(crate) mod grant_times;
 pub(crate) mod modelled;
 mod page_list;
 mod retired;
-mod worn;

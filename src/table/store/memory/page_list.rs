@@ -2,12 +2,13 @@
 //!
 //! The scanning thread takes the list only after it has read the hazard pointers. A thread that is preempted during
 //! that long step therefore holds nothing back. In return, the list may have pages that were added after the scan
-//! began. The times at which they were added tell them apart.
+//! began. Their numbers tell them apart.
 
 use core::ptr::{self, NonNull};
 
 use crate::counters::stripes::Stripes;
 use crate::sync::atomic::{AtomicPtr, CasLoop, Ordering};
+use crate::sync::hazard::sticky::Idle;
 
 /// It is untyped, so that it is compiled once.
 pub(super) struct PageList {
@@ -17,7 +18,7 @@ pub(super) struct PageList {
 
 struct Node {
     page: NonNull<()>,
-    /// When the page was added, by a counter or clock of the list's owner.
+    /// When the page was added, by a counter of the list's owner.
     added_at: u64,
     next: *mut Node,
 }
@@ -25,11 +26,6 @@ struct Node {
 impl PageList {
     pub(super) fn new() -> Self {
         Self { head: AtomicPtr::new(ptr::null_mut()) }
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        // Relaxed: a stale result only postpones or wastes a scan.
-        self.head.load(Ordering::Relaxed).is_null()
     }
 
     pub(super) fn push(&self, page: NonNull<()>, added_at: u64) {
@@ -43,10 +39,11 @@ impl PageList {
         &self,
         cutoff: u64,
         stripes: &Stripes,
+        idle: Idle,
         reuse: &mut dyn FnMut(NonNull<()>),
     ) {
         // 1. Read the hazard pointers.
-        let protected = stripes.scan_hazards();
+        let protected = stripes.scan_hazards(idle);
         // 2. Take the list. Acquire: pairs with `push_chain`.
         let mut next = self.head.swap(ptr::null_mut(), Ordering::Acquire);
         // 3. Reuse the pages that the scan covered and found unprotected, and chain the others.

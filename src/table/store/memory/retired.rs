@@ -7,6 +7,7 @@ use core::ptr::NonNull;
 
 use crate::counters::stripes::Stripes;
 use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
+use crate::sync::hazard::sticky::Idle;
 use crate::sync::std_atomic;
 use crate::table::store::memory::page_list::PageList;
 
@@ -16,7 +17,7 @@ const LINES_PER_PAGE: usize = 4;
 /// build reuse each page as early as they can.
 const EXTRA_MAX: usize = if cfg!(any(leasehold_shuttle, leasehold_tiny)) { 0 } else { 3 };
 
-/// The retired pages of an arena.
+/// The retired pages of an arena, or its worn ones.
 pub(crate) struct RetiredPages {
     /// Each page has the number of pages that were retired before it.
     list: PageList,
@@ -24,16 +25,18 @@ pub(crate) struct RetiredPages {
     count: AtomicU64,
     /// The value of `count` when the last scan began.
     scanned: std_atomic::AtomicU64,
+    /// Whether the hazard pointer of a peek that has ended holds a page back.
+    idle: Idle,
 }
 
 impl RetiredPages {
-    pub(crate) fn new() -> Self {
-        Self { list: PageList::new(), count: AtomicU64::new(0), scanned: 0.into() }
+    pub(crate) fn new(idle: Idle) -> Self {
+        Self { list: PageList::new(), count: AtomicU64::new(0), scanned: 0.into(), idle }
     }
 
-    /// Adds a page that the caller has unlinked, or has seen unlinked.
+    /// Adds a page that the caller has unlinked, has seen unlinked, or has wiped.
     pub(crate) fn retire(&self, page: NonNull<()>) {
-        // Release: a scan that counts this page comes after the page was unlinked.
+        // Release: a scan that counts this page comes after the page was unlinked or wiped.
         let number = self.count.fetch_add(1, Ordering::Release);
         self.list.push(page, number);
     }
@@ -60,6 +63,6 @@ impl RetiredPages {
             return;
         }
         // 2. Scan for the pages that were retired by then.
-        self.list.take_unprotected(count, stripes, reuse);
+        self.list.take_unprotected(count, stripes, self.idle, reuse);
     }
 }

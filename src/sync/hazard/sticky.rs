@@ -1,0 +1,76 @@
+//! A hazard pointer that stays set between uses, so that only a change of its address costs a fence.
+//!
+//! ```text
+//!                          begin, for the same address
+//!  idle, with an address ───────────────────────────────▶ active ──end──▶ idle, with that address
+//!            │                                              ▲
+//!            └──── begin, for another: fence and confirm ───┘
+//! ```
+//!
+//! The lowest bit is set while it is active. That bit changes without a fence, so each scan [chooses](Idle) whether it
+//! relies on it.
+
+use super::{Hazard, Protected};
+use crate::sync::atomic::{AtomicU64, Ordering};
+
+/// Added to the address during a use.
+const ACTIVE: usize = 1;
+
+/// What a scan does with a hazard pointer that it finds idle.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Idle {
+    /// It counts as a protection, as its thread may have begun another use that the scan cannot see yet.
+    Protects,
+    /// The scan finds a use only if it has acquired something that the thread released during that use.
+    Ignored,
+}
+
+/// Only one thread at a time owns it, and begins and ends its uses.
+#[derive(Default)]
+pub(crate) struct StickyHazard(Hazard);
+
+impl StickyHazard {
+    /// Begins a use of the memory at an even address. Returns `false` if an earlier use has not ended.
+    ///
+    /// A reclaimer stores to `witness` with release before it scans. Either the caller has acquired that store when this
+    /// returns, or a scan with [`Idle::Protects`] finds the address until this use has ended.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(crate) fn try_begin(&self, address: *const (), witness: &AtomicU64) -> bool {
+        let last = self.0.own_address();
+        let active = address.wrapping_byte_add(ACTIVE);
+        if last == address {
+            // Relaxed: the address has been announced ever since it was confirmed, and this store ends no protection.
+            self.0.0.store(active.cast_mut(), Ordering::Relaxed);
+            return true;
+        }
+        if last.addr() & ACTIVE != 0 {
+            return false;
+        }
+        self.0.protect(active);
+        // SeqCst: step 3 of the reader. Any value will do, as the caller validates what it reads afterwards.
+        witness.load(Ordering::SeqCst);
+        true
+    }
+
+    /// Ends the use that [`try_begin`](Self::try_begin) has begun, and keeps its address.
+    #[inline(always)]
+    pub(crate) fn end(&self) {
+        let idle = self.0.own_address().wrapping_byte_sub(ACTIVE);
+        // Release: pairs with `Hazard::scanned_address`, so that this use comes before a reuse of the memory.
+        self.0.0.store(idle.cast_mut(), Ordering::Release);
+    }
+
+    /// Adds the address to the result of a scan, if it counts.
+    pub(crate) fn add_to(&self, protected: &mut Protected, idle: Idle) {
+        let address = self.0.scanned_address();
+        if address & ACTIVE != 0 || idle == Idle::Protects {
+            protected.insert(address & !ACTIVE, &self.0);
+        }
+    }
+
+    /// Gives up the idle address, as the use of another one does.
+    #[cfg(any(leasehold_loom, leasehold_shuttle))]
+    pub(crate) fn forget(&self) {
+        self.0.clear();
+    }
+}
