@@ -254,6 +254,9 @@ pub use pool::Pool;
 pub use sessions::Sessions;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
+pub use sessions::modelled::{CellsModel, TakenCell};
+#[cfg(leasehold_loom)]
+#[doc(hidden)]
 pub use sync::hazard::modelled::fence_hazard_pointers;
 #[doc(hidden)]
 pub use sync::lanes::EAGER_LANES as __EAGER_LANES;

@@ -5,6 +5,7 @@ use core::marker::PhantomData;
 use core::time::Duration;
 
 use super::clock::{IntoClock, POLL, ReadTime, SessionClock};
+use super::eras::LISTS_MAX;
 use super::handle::Sessions;
 use super::outbox::{Outbox, TableSink};
 use super::shared::{Shared, Table};
@@ -22,9 +23,6 @@ const RETENTION: Duration = Duration::from_secs(24 * 3600);
 const LARGE_RETENTION: Duration = Duration::from_secs(3 * 60);
 /// Longer TTLs get a far deadline. Every clock of a `Sessions` allows this term.
 const NEAR_MAX: Duration = Duration::from_secs(13 * 24 * 3600);
-
-/// An insert may check every free list, so a large machine gets no more than this.
-const FREE_LISTS_MAX: usize = 32;
 
 /// The settings of a [`Sessions`]. Created by [`Sessions::builder`].
 ///
@@ -182,7 +180,7 @@ impl<K: Key, V: Send + 'static> SessionsBuilder<K, V> {
             table.for_bound_leases(RETENTION).build().expect("the settings are valid").engine;
 
         let issuer = Issuer::mint();
-        let outbox = Outbox::new(Values::new(table.shards.len().min(FREE_LISTS_MAX)), issuer);
+        let outbox = Outbox::new(Values::new(table.shards.len().min(LISTS_MAX)), issuer);
         let room = Arc::new(Room::new(self.max_capacity));
         let new = Arc::get_mut(&mut table).expect("the table is new");
         let is_swept = !self.is_swept_by_hand;

@@ -9,11 +9,14 @@
 mod builder;
 mod cells;
 mod clock;
+mod eras;
 mod error;
 mod expiries;
 mod handle;
 mod insert;
 mod loan;
+#[cfg(leasehold_loom)]
+pub(crate) mod modelled;
 mod outbox;
 mod published;
 mod session;

@@ -5,6 +5,7 @@ mod claims;
 mod ends;
 mod events;
 mod fence;
+mod free_list;
 mod grantor;
 mod holder;
 mod index;
