@@ -39,8 +39,9 @@ impl StickyHazard {
         let last = self.0.own_address();
         let active = address.wrapping_byte_add(ACTIVE);
         if last == address {
-            // Relaxed: the address has been announced ever since it was confirmed, and this store ends no protection.
-            self.0.0.store(active.cast_mut(), Ordering::Relaxed);
+            // The address has been announced ever since it was confirmed, so this needs no fence.
+            // Release: a scan that reads this store also learns from it that the uses of other addresses have ended.
+            self.0.0.store(active.cast_mut(), Ordering::Release);
             return true;
         }
         if last.addr() & ACTIVE != 0 {
