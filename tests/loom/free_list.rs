@@ -93,6 +93,23 @@ fn last_pop_of_an_era_against_aba() {
     stall_pop(POPS_PER_ERA - 1);
 }
 
+/// A pop without a fence must find the cell's new link, and not the one from its last time on the list.
+#[test]
+fn repeated_pop_of_an_era_against_a_push() {
+    explore(2, &["one owner"], |outcomes| {
+        let list = Rc::new(CellsModel::new(CELLS));
+        let top = list.pop().unwrap();
+        let second = list.pop().unwrap();
+        let other = list.clone();
+        let pusher = thread::spawn(move || other.push(top));
+        thread::yield_now();
+        let popped = list.pop().unwrap();
+        pusher.join().unwrap();
+        assert_one_owner_each(&list, [second, popped]);
+        outcomes.reach("one owner");
+    });
+}
+
 /// Both threads end eras.
 #[test]
 fn two_threads_pop_across_eras() {

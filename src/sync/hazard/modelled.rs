@@ -36,9 +36,14 @@ pub(super) fn after_protect() {
         // A fence right here would make up for a missing confirming load.
         return seq_cst_at_next_load();
     }
-    // Release, Acquire: each pairs with `before_scan`. Read-modify-writes read the latest value.
+    // Release: pairs with `before_scan`. Read-modify-writes read the latest value.
     ORDER.protections.fetch_add(1, Ordering::Release);
-    ORDER.scans.fetch_add(0, Ordering::Acquire);
+    // Relaxed, until there is a scan to acquire: after any fence of its thread, this operation releases too. So an
+    // acquire would order the readers among themselves.
+    if ORDER.scans.fetch_add(0, Ordering::Relaxed) > 0 {
+        // Acquire: pairs with `before_scan`.
+        ORDER.scans.load(Ordering::Acquire);
+    }
 }
 
 pub(super) fn before_scan() {
