@@ -15,6 +15,8 @@
 
 use core::ptr;
 
+use crossbeam_utils::CachePadded;
+
 use crate::sync::IS_MODEL;
 use crate::sync::hazard::{Hazard, SpareHazards, begin_scan};
 use crate::sync::per_thread::PerThread;
@@ -36,7 +38,7 @@ impl Era {
 /// The eras that threads have announced.
 pub(super) struct Eras {
     /// One for each list, or a thread that pops from two lists in turn would fence each time.
-    kept: PerThread<[Hazard; LISTS_MAX]>,
+    kept: PerThread<CachePadded<[Hazard; LISTS_MAX]>>,
     /// For threads that are ending. These count for all lists.
     spares: SpareHazards,
 }
