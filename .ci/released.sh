@@ -9,7 +9,7 @@ replaced_files=()
 # Released tests that check internals, or a result that was wrong.
 skipped_tests=(
     rolling:: # builds other releases from the Git history
-    simulation::a_pool_agrees_with_its_model # expects a key to lose its place when its next closure is cancelled
+    simulation::a_pool_agrees_with_its_model # with many seeds, expects inherited places to get every turn
 )
 
 # Prints the doc comments and the pages of the release's crate in a folder, as one module per file.

@@ -89,7 +89,7 @@ fn inv_42_the_heap_is_no_larger_after_ten_times_the_requests() {
         let requests = row.requests * if full() { 20 } else { 1 };
         for (ending, time) in COLUMNS {
             let mut bytes = None;
-            // An arena reaches its size in steps, whose times depend on hashes and on real time. A leak is proportional to
+            // An arena reaches its size in steps, whose times depend on hashes. A leak is proportional to
             // the requests, so it exceeds the slack at every scale. Those steps have a bounded sum, and do not.
             let is_leak = [1, 2, 8].into_iter().all(|scale| {
                 bytes = growth(row, scale * requests, ending, time);

@@ -25,7 +25,7 @@ const REVISION_6: &str = "86be84c";
 const REVISION_7: &str = "5bfd802a";
 /// The last release with revision 8.
 const REVISION_8: &str = "edd66acf";
-/// The latest release, which has revision 9.
+/// The latest release with an earlier revision, 9.
 const LATEST: &str = "2aad4b03";
 const OK: &str = "Ok(())";
 
