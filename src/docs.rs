@@ -5,6 +5,7 @@
 //! | [`guide`] | choosing a type, glossary, fencing, testing, guarantees |
 //! | [`actors`] | actors and thread pools: a supervisor, a shutdown, a test |
 //! | [`service`] | in a web service: idempotency keys, a limit per tenant, logins, jobs, shutdown |
+//! | [`table`] | the lease table: supervised partitions, the sweeper, metrics |
 //! | [`lock`] | keyed locks that never expire, and their reports |
 //! | [`sessions`] | lease servers: leases by key and token, with a value |
 //! | [`values`] | leased maps and single flight |
@@ -69,6 +70,8 @@ page!(frameworks, "../docs/frameworks.md");
 page!(operations, "../docs/operations.md");
 #[cfg(any(doc, doctest))]
 page!(service, "../docs/service.md");
+#[cfg(any(doc, doctest))]
+page!(table, "../docs/table.md");
 page!(limits, "../docs/limits.md");
 page!(performance, "../docs/performance.md");
 page!(upgrading, "../docs/upgrading.md");

@@ -8,8 +8,8 @@ use crate::sync::process;
 /// Identifies the holder of a lease: a number from 1 to 2^46 − 1.
 ///
 /// The table compares holders only by this number: two workers that use the same number are one holder. Use your own
-/// number with [`HolderId::new`] (a worker's index, an actor's address), or get a new one from [`HolderId::mint`].
-/// Minted ids begin at 2^45, so they never equal a smaller number of your own.
+/// number with [`HolderId::new`] (a worker's index plus one, as 0 is rejected), or get a new one from
+/// [`HolderId::mint`]. Minted ids begin at 2^45, so they never equal a smaller number of your own.
 ///
 /// # Example
 ///

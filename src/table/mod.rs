@@ -10,6 +10,8 @@
 //!   `Leases::from(table)`;
 //! - read table-wide [metrics](LeaseTable::stats) and [wait queues](LeaseTable::waiting).
 //!
+//! [The lease table](crate::docs::table) shows supervised workers, and says what needs a sweeper.
+//!
 //! ```
 //! use leasehold::table::{HolderId, LeaseTable};
 //! use std::time::Duration;

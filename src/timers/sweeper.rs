@@ -30,16 +30,15 @@ use crate::threads::{fork, log, shared_crews};
 /// # Example
 ///
 /// ```
-/// use leasehold::table::{Causes, EndCause, HolderId, LeaseTable, Sweeper};
+/// use leasehold::table::{EndCause, HolderId, LeaseTable, Sweeper};
 /// use std::time::Duration;
 ///
 /// let table = LeaseTable::<u64>::builder()
-///     .events(Causes::of(EndCause::Expired))
 ///     .sweeper(Sweeper::new().interval(Duration::from_millis(1)))
 ///     .build()?;
-/// let mut expirations = table.subscribe(100)?;
+/// let mut ends = table.subscribe(100)?;
 /// std::mem::forget(table.try_acquire(&1, HolderId::mint(), Duration::from_millis(5))?);
-/// assert_eq!(expirations.recv().unwrap().key, 1);
+/// assert_eq!(ends.recv().unwrap().cause, EndCause::Expired);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -47,3 +47,10 @@ fn the_page_on_actors_quotes_the_crawler() {
     assert_none(misquoted(page, &[crawler, tests].concat()));
     assert!(!misquoted(page, include_str!("../../examples/actors.rs")).is_empty());
 }
+
+#[test]
+fn the_page_on_the_table_quotes_its_example() {
+    let page = include_str!("../../docs/table.md");
+    assert_none(misquoted(page, include_str!("../../examples/table.rs")));
+    assert!(!misquoted(page, include_str!("../../examples/events.rs")).is_empty());
+}

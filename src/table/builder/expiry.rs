@@ -18,14 +18,18 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
     /// long](EndEvent::held_for) a lease was held. If `causes` omits `Released`, subscriptions add no cost to a
     /// release.
     ///
+    /// A [supervisor](crate::docs::table#supervising) needs `Released` as well as `Expired`: a worker that panics drops
+    /// its guard, which releases the lease.
+    ///
     /// # Example
     ///
     /// ```
     /// use leasehold::table::{Causes, EndCause, LeaseTable};
     ///
-    /// let table = LeaseTable::<u64>::builder().events(Causes::of(EndCause::Expired)).build()?;
-    /// let expirations = table.subscribe(1_000)?;
-    /// # drop(expirations);
+    /// let hangs_and_panics = Causes::of(EndCause::Expired) | EndCause::Released;
+    /// let table = LeaseTable::<u64>::builder().events(hangs_and_panics).build()?;
+    /// let ends = table.subscribe(1_000)?;
+    /// # drop(ends);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn events(mut self, causes: Causes) -> Self {
@@ -71,7 +75,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
     ///
     /// By default, a table with a [`listener`](Self::listener) has a dedicated thread, and all others share one. The
     /// shared thread starts sweeping a table at its first subscription or first request through
-    /// [`Leases`](crate::Leases). Until then, leases still expire, but idle resources are evicted only to make room.
+    /// [`Leases`](crate::Leases). Until then, leases still expire, but the metrics count them only once their keys
+    /// are used again, and idle resources are evicted only to make room.
     ///
     /// # Example
     ///

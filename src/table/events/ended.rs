@@ -6,22 +6,23 @@ use core::time::Duration;
 
 use crate::id::{HolderId, Token};
 
-/// Why a lease ended: the field [`cause`](EndEvent::cause) of a report.
+/// Why a lease ended: the field [`cause`](EndEvent::cause) of a report. It displays as the label `cause` of the metrics.
 ///
 /// # Example
 ///
 /// ```
-/// use leasehold::table::{Causes, EndCause};
+/// use leasehold::table::EndCause::{Expired, Released, Revoked, Taken};
 ///
-/// let unplanned = Causes::of(EndCause::Expired) | EndCause::Revoked;
-/// assert!(unplanned.contains(EndCause::Revoked) && !unplanned.contains(EndCause::Released));
+/// let names = [Released, Expired, Revoked, Taken].map(|cause| cause.to_string());
+/// assert_eq!(names, ["released", "expired", "revoked", "taken"]);
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "snake_case"))]
 pub enum EndCause {
-    /// The holder released the lease.
+    /// The holder released the lease or dropped its guard. **A panic drops the guard too**, so this does not mean that
+    /// the work has finished.
     Released,
     /// The lease expired. This is reported when a sweep finds it or when another operation needs the resource, such as
     /// the next grant.
@@ -31,6 +32,17 @@ pub enum EndCause {
     Revoked,
     /// The same holder was granted the resource again.
     Taken,
+}
+
+impl fmt::Display for EndCause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Released => "released",
+            Self::Expired => "expired",
+            Self::Revoked => "revoked",
+            Self::Taken => "taken",
+        })
+    }
 }
 
 /// Selects which ends of leases a table reports: a set of [`EndCause`]s. Passed to
@@ -85,8 +97,8 @@ impl Causes {
     /// ```
     /// use leasehold::table::{Causes, EndCause};
     ///
-    /// let unplanned = Causes::ALL.without(EndCause::Released);
-    /// assert!(!unplanned.contains(EndCause::Released) && unplanned.contains(EndCause::Expired));
+    /// let causes = Causes::ALL.without(EndCause::Released);
+    /// assert!(!causes.contains(EndCause::Released) && causes.contains(EndCause::Expired));
     /// ```
     #[must_use]
     pub const fn without(self, cause: EndCause) -> Self {

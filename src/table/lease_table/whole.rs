@@ -123,6 +123,9 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
 
     /// Returns the table's metrics.
     ///
+    /// Expirations are counted in time only with a sweeper, the histograms must be enabled, and `overruns` is always 0.
+    /// See [which metrics work](crate::docs::table#metrics).
+    ///
     /// This reads the counters of each thread, and takes the lock of each shard for a moment. If the table stores when
     /// leases are granted, it scans every slot.
     ///

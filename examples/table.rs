@@ -1,0 +1,152 @@
+//! Threads own partitions in a `LeaseTable`, and a supervisor reassigns those of a worker that fails. `docs/table.md` quotes it.
+//!
+//! One worker panics. Another hangs, and resumes after it was replaced. Each record must still be stored exactly once.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::thread;
+use std::time::Duration;
+
+use leasehold::Fenced;
+use leasehold::table::{Grant, HolderId, LeaseGuard, LeaseTable};
+
+type Error = Box<dyn std::error::Error + Send + Sync>;
+
+const WORKERS: usize = 4;
+const PARTITIONS: usize = 8;
+const TERM: Duration = Duration::from_millis(500);
+const POLL: Duration = Duration::from_millis(10);
+
+#[derive(Default)]
+struct Shared {
+    table: LeaseTable<usize>,
+    logs: [Fenced<Vec<String>>; PARTITIONS], // Or `Fenced::new(value)` for each.
+    stop: AtomicBool,
+}
+
+fn work(shared: &Shared, inbox: &Receiver<(usize, Grant)>) -> Result<(), Error> {
+    let mut owned = Vec::new(); // A return or a panic drops the guards, which releases the leases.
+    loop {
+        match inbox.recv_timeout(POLL) {
+            Ok((partition, grant)) => {
+                owned.push((partition, LeaseGuard::from_grant(&shared.table, grant)?));
+                continue;
+            }
+            Err(RecvTimeoutError::Disconnected) => return Ok(()), // Replaced, or shut down.
+            Err(RecvTimeoutError::Timeout) => {}
+        }
+        for (partition, lease) in &owned {
+            lease.renew(TERM)?;
+            let log = &shared.logs[*partition];
+            // Read with `write`, so that the previous owner is fenced off before the read.
+            let offset = log.write(lease.token(), |log| log.len())?;
+            let record = fetch(*partition, offset); // Your work, which may hang or panic.
+            log.write(lease.token(), |log| log.push(record))?;
+        }
+    }
+}
+
+struct Worker {
+    id: HolderId,
+    sender: Sender<(usize, Grant)>,
+}
+
+impl Worker {
+    fn spawn(shared: Arc<Shared>) -> Self {
+        let id = HolderId::mint();
+        let (sender, inbox) = mpsc::channel();
+        thread::spawn(move || {
+            if let Err(error) = work(&shared, &inbox) {
+                eprintln!("worker {id} stopped: {error}");
+            }
+        });
+        Self { id, sender }
+    }
+
+    fn assign(&self, shared: &Shared, partition: usize) -> Result<HolderId, Error> {
+        let grant = shared.table.try_acquire(&partition, self.id, TERM)?.into_grant();
+        _ = self.sender.send((partition, grant)); // If the worker is dead, the lease expires.
+        Ok(self.id)
+    }
+}
+
+fn supervise(shared: &Arc<Shared>) -> Result<(), Error> {
+    let mut ends = shared.table.subscribe(PARTITIONS)?; // Also starts the sweeper.
+    let mut workers = Vec::from_iter((0..WORKERS).map(|_| Worker::spawn(shared.clone())));
+    let mut owners = Vec::new();
+    for partition in 0..PARTITIONS {
+        owners.push(workers[partition % WORKERS].assign(shared, partition)?);
+    }
+    while !shared.stop.load(Relaxed) {
+        assert_eq!(ends.lost(), 0, "the subscription has overflowed");
+        let Ok(end) = ends.recv_timeout(POLL) else { continue };
+        eprintln!("the lease on partition {} has ended: {}", end.key, end.cause);
+
+        // Replace a worker only for the first of its leases that ends.
+        let worker = &mut workers[end.key % WORKERS];
+        if worker.id == owners[end.key] {
+            *worker = Worker::spawn(shared.clone());
+        }
+        owners[end.key] = worker.assign(shared, end.key)?;
+    }
+    Ok(())
+}
+
+/// The offset at which partition 0 hangs and partition 1 panics, once each.
+const FAULT_AT: usize = 5;
+static HAS_HUNG: AtomicBool = AtomicBool::new(false);
+static HAS_PANICKED: AtomicBool = AtomicBool::new(false);
+static MAY_RESUME: AtomicBool = AtomicBool::new(false);
+
+fn fetch(partition: usize, offset: usize) -> String {
+    match (partition, offset) {
+        (0, FAULT_AT) if !HAS_HUNG.swap(true, Relaxed) => {
+            while !MAY_RESUME.load(Relaxed) {
+                thread::sleep(POLL);
+            }
+        }
+        (1, FAULT_AT) if !HAS_PANICKED.swap(true, Relaxed) => {
+            std::panic::resume_unwind(Box::new("a panic that prints nothing"));
+        }
+        _ => {}
+    }
+    format!("record {offset}")
+}
+
+fn wait_until(what: &str, is_done: impl Fn() -> bool) {
+    let start = std::time::Instant::now();
+    while !is_done() {
+        assert!(start.elapsed() < TERM * 120, "timed out waiting until {what}");
+        thread::sleep(POLL);
+    }
+}
+
+fn main() -> Result<(), Error> {
+    let shared = Arc::new(Shared::default());
+    let supervisor = thread::spawn({
+        let shared = shared.clone();
+        move || supervise(&shared)
+    });
+
+    let has_recovered = |log: &Fenced<Vec<String>>| log.read(Vec::len) > FAULT_AT * 4;
+    wait_until("all partitions have recovered", || {
+        supervisor.is_finished() || shared.logs.iter().all(has_recovered)
+    });
+    shared.stop.store(true, Relaxed);
+    supervisor.join().expect("the supervisor does not panic")?;
+
+    // The hung worker now tries to store a record that its successor has stored already.
+    MAY_RESUME.store(true, Relaxed);
+    wait_until("all workers have ended", || Arc::strong_count(&shared) == 1);
+
+    assert!(shared.table.stats().expirations > 0, "the hang was not counted");
+    for log in &shared.logs {
+        assert!(has_recovered(log));
+        for (offset, record) in log.read(Vec::clone).into_iter().enumerate() {
+            assert_eq!(record, format!("record {offset}"));
+        }
+    }
+    println!("after a panic, a hang and a late write, each record is stored exactly once");
+    Ok(())
+}
