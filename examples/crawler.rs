@@ -33,6 +33,7 @@ struct Visit {
 
 struct Crawler {
     leases: Leases,
+    term: Duration,
     holder: Holder,                  // leases.holder("crawler", term)
     pool: Pool,                      // Pool::new(threads, term)?
     words: LeasedMap<String, usize>, // LeasedMap::new(&leases)
@@ -44,7 +45,7 @@ struct Crawler {
 type Inbox = Arc<Mutex<mpsc::Receiver<Visit>>>;
 
 async fn actor(crawler: Arc<Crawler>, mut lease: Lease, inbox: Inbox) -> Result<(), Error> {
-    lease.renew()?;
+    lease.renew()?; // Keep this first: it replaces the supervisor's limit by one term.
     let host = lease.key().clone();
     lease.run(async |_| connect(&host).await).await??;
 
@@ -69,7 +70,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 async fn supervise(crawler: Arc<Crawler>, host: &str, inbox: &Inbox) -> Result<(), Error> {
     loop {
         let mut lease = crawler.holder.acquire(host).await?; // Fails after `close`.
-        _ = lease.renew_for(Duration::MAX); // Until the actor renews.
+        _ = lease.renew_for(crawler.term * 4); // The limit for the actor to start and renew.
         let ended = lease.ended();
         let mut task = tokio::spawn(actor(crawler.clone(), lease, inbox.clone()));
         ended.await; // The actor has returned, panicked or hung.
@@ -120,6 +121,7 @@ impl Crawler {
             supervisors: watch::Sender::new(()),
             senders: Mutex::default(),
             leases,
+            term,
         });
         for host in ["a", "b"] {
             add_host(crawler.clone(), host.to_owned());

@@ -217,6 +217,26 @@ async fn an_actor_keeps_its_lease_while_it_waits_for_its_first_poll() -> Result<
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_actor_that_hangs_before_its_first_renewal_is_replaced() -> Result<(), Error> {
+    let crawler = start_on_tokio()?;
+    sleep(TERM).await;
+    let inbox = Arc::new(Mutex::new(mpsc::channel(1).1));
+    let mut supervisor = Box::pin(supervise(crawler, "c", &inbox));
+
+    // Nothing drives the runtime of the first actor, so it keeps its lease and never renews.
+    let stalled = tokio::runtime::Builder::new_current_thread().build()?;
+    let entered = stalled.enter();
+    assert!(supervisor.as_mut().now_or_never().is_none());
+    drop(entered);
+
+    let replaced = timeout(TERM * 6, supervisor).await;
+    stalled.shutdown_background();
+    replaced??;
+    assert_eq!(logged("c failed: it outlived its lease"), 1);
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_host_that_is_added_twice_is_logged() -> Result<(), Error> {
     add_host(start_on_tokio()?, "a".to_owned());
     assert_eq!(logged("a was added again"), 1);
