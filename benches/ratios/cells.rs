@@ -41,8 +41,9 @@ struct Size {
     keys: usize,
 }
 
-const SIZES: [Size; 3] = [
+const SIZES: [Size; 4] = [
     Size { name: "key16", keys: 16 },
+    Size { name: "key1k", keys: 1_024 },
     Size { name: "key64k", keys: 65_536 },
     Size { name: "key1m", keys: 1_000_000 },
 ];
@@ -79,14 +80,14 @@ impl Size {
         for (reference, figure) in &figures {
             report.times(&self.cell(threads, reference), *figure);
         }
-        report.times(&self.cell(threads, "best"), strongest(&figures));
+        let (peer, figure) = strongest(&figures);
+        report.times_and_peer(&self.cell(threads, "best"), figure, peer);
     }
 }
 
-/// Returns the figure of the map that compares best with the table.
-fn strongest(figures: &[(&str, Figure)]) -> Figure {
-    let ours_to = figures.iter().map(|(_, figure)| *figure);
-    ours_to.max_by(|a, b| a.ratio.total_cmp(&b.ratio)).expect("there are peers")
+/// Returns the name and the figure of the map that compares best with the table.
+fn strongest(figures: &[(&'static str, Figure)]) -> (&'static str, Figure) {
+    *figures.iter().max_by(|(_, a), (_, b)| a.ratio.total_cmp(&b.ratio)).expect("there are peers")
 }
 
 /// The table and the other maps, filled with the same keys.

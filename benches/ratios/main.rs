@@ -69,7 +69,8 @@ Paths are relative to the repository.";
 
 /// How to read the lines.
 const LEGEND: &str = "\
-# ours_ns, ref_ns: nanoseconds per operation, in the round whose ratio is the median
+# ours_ns, ref_ns: nanoseconds per operation, in the round whose ratio is the median; cells that share
+#   a baseline may be scaled to its median time
 # _t2: two threads; an operation is wall time x 2 / operations of both
 # NAME/BASELINE: what `ref_ns` measures; best: the fastest peer in that workload
 # The file above a group of cells describes and measures them.";

@@ -65,7 +65,9 @@ fn against_best(report: &Report, workload: &str, locks: &[Lock], nanos: &[Vec<f6
     let peers = (0..locks.len()).filter(|&side| Lock::PEERS.contains(&locks[side]));
     let best = peers.min_by(|&a, &b| medians[a].total_cmp(&medians[b])).expect("there are peers");
     std::array::from_fn(|side| {
-        let (figure, peer) = (Figure::of(&nanos[side], &nanos[best]), locks[best].name());
+        // Scaled, so that the peer has the same time beside each of our locks.
+        let figure = Figure::scaled(&nanos[side], &nanos[best]);
+        let peer = locks[best].name();
         report.times(&cell_name(workload, locks[side]), figure);
         Bar { label: workload.into(), figure, peer, waits: None }
     })

@@ -51,6 +51,8 @@ const CONDITIONS: &[(&str, &str)] = &[
     ("*_flood_t64/p50", " at p50 under overload"),
     ("*_flood_t64/p99", " at p99 under overload"),
     ("runner_*_trickle/tokio", " in a trickle"),
+    ("tail_equal_*", " on busy CPUs"),
+    ("tail_nice_*", " on busy CPUs with mixed priorities"),
     ("*", ""),
 ];
 
@@ -224,11 +226,18 @@ impl Comparison {
         let Words { subject, peer } = self.words;
         let condition = match &self.source {
             Source::Cell(cell) => lookup(CONDITIONS, cell, "CONDITIONS"),
-            Source::Quotient { .. } | Source::Handwritten(_) => "",
+            Source::Quotient { ours, .. } => lookup(CONDITIONS, ours, "CONDITIONS"),
+            Source::Handwritten(_) => "",
         };
         let Some(times) = self.times(results) else { return format!("{subject} is {UNMEASURED}") };
         let [ours, theirs] = times.map(duration);
-        format!("{subject}{condition}, {ours} ({peer}: {theirs})")
+        let mut phrase = format!("{subject}{condition}, {ours} ({peer}: {theirs})");
+        // A percentile alone hides the stalls beyond it, on either side.
+        if let Source::Quotient { ours, theirs, field: Field::P999 } = &self.source {
+            let [ours, theirs] = [ours, theirs].map(|cell| results.show(cell, Field::Max));
+            phrase += &format!(", with a maximum of {ours} ({peer}: {theirs})");
+        }
+        phrase
     }
 }
 
@@ -237,11 +246,16 @@ pub(super) fn peer(cell: &str) -> Option<&'static str> {
     lookup(BASELINES, cell, "BASELINES")
 }
 
-/// Returns the value of the first pattern that matches. Each pattern has one `*`.
+/// Returns whether a text matches a pattern, which has one `*`.
+fn matches(pattern: &str, text: &str) -> bool {
+    let (start, end) = pattern.split_once('*').expect("a pattern has a `*`");
+    text.starts_with(start) && text.ends_with(end)
+}
+
+/// Returns the value of the first pattern that matches.
 fn lookup<T: Copy>(list: &[(&str, T)], text: &str, list_name: &str) -> T {
     for &(pattern, value) in list {
-        let (start, end) = pattern.split_once('*').expect("a pattern has a `*`");
-        if text.starts_with(start) && text.ends_with(end) {
+        if matches(pattern, text) {
             return value;
         }
     }
@@ -290,4 +304,18 @@ pub(super) fn largest(results: &Results) -> String {
         }
     }
     phrases.join("; ")
+}
+
+/// Returns the cells that the tables show, and that match a pattern.
+pub(super) fn cells_like(pattern: &str) -> Vec<String> {
+    let entries = PERFORMANCE.tables.iter().flat_map(Table::shown);
+    entries.map(|(cell, _)| cell).filter(|cell| matches(pattern, cell)).collect()
+}
+
+/// Returns the largest ratio of [these cells](cells_like), as a multiple.
+pub(super) fn largest_ratio(results: &Results, pattern: &str) -> String {
+    let ratios: Option<Vec<f64>> =
+        cells_like(pattern).iter().map(|cell| results.get(cell, Field::Ratio)).collect();
+    let largest = ratios.and_then(|ratios| ratios.into_iter().reduce(f64::max));
+    largest.map_or(UNMEASURED.into(), |ratio| format!("{ratio:.1}×"))
 }

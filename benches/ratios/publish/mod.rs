@@ -156,6 +156,8 @@ enum Value {
     FastestPeer(&'static [&'static str]),
     /// The [largest losses](losses) to peers.
     Losses,
+    /// The largest ratio that the tables show for the cells that match this pattern.
+    LargestRatio(&'static str),
     /// A sentence with the command and the machine.
     Provenance,
 }
@@ -168,13 +170,14 @@ impl Value {
             Self::FastestPeer(cells) => {
                 cells.iter().map(|&it| (it.to_owned(), Field::Ratio)).collect()
             }
-            Self::Losses | Self::Provenance => Vec::new(),
+            Self::Losses | Self::LargestRatio(_) | Self::Provenance => Vec::new(),
         }
     }
 
     fn cells(&self) -> Vec<String> {
         match self {
             Self::Losses => losses::cells(),
+            Self::LargestRatio(pattern) => losses::cells_like(pattern),
             _ => self.shown().into_iter().map(|(cell, _)| cell).collect(),
         }
     }
@@ -190,6 +193,8 @@ impl Value {
                 let [ours, theirs] =
                     [Field::Ours, Field::Baseline].map(|it| results.show(cell, it));
                 let peer = match results.peer(cell) {
+                    // This peer is no crate.
+                    Some("mutex64") => "sharded `HashMap`s".into(),
                     Some(name) => format!("`{name}`"),
                     None => losses::peer(cell).expect("the baseline is a peer").into(),
                 };
@@ -197,6 +202,7 @@ impl Value {
             }
             Self::Provenance => results.provenance(),
             Self::Losses => losses::largest(results),
+            Self::LargestRatio(pattern) => losses::largest_ratio(results, pattern),
         }
     }
 }

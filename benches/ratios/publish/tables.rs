@@ -58,10 +58,13 @@ const RENEWALS: Table = Table {
     columns: TIMES,
     rows: &[
         ("A heartbeat, 3,000 held", "beats_3000/heaps"),
+        ("The same, 100,000", "beats_100000/heaps"),
         ("A grant and its expiry, 3,000 at a time", "expiry_3000/heaps"),
-        ("A message to one of 30,000 actors", "busy_30000/timeouts"),
+        ("The same, 100,000", "expiry_100000/heaps"),
+        ("A message to one of 1,000 actors", "busy_1000/timeouts"),
+        ("The same, 30,000", "busy_30000/timeouts"),
     ],
-    saved_only: &["busy_1000/timeouts", "expiry_100000/heaps", "beats_100000/heaps"],
+    saved_only: &[],
 };
 
 const MILLION: Table = Table {
@@ -185,11 +188,11 @@ const REQUESTS: Table = Table {
     columns: THREADS,
     rows: &[
         ("`KeyedRwLock::read`", "requests_read*/dashmap"),
+        ("`KeyedRwLock::write`, four shared keys", "requests_write_4_keys*/dashmap"),
         ("`LockedMap`: update", "values_guard*/lockmap"),
         ("`LeasedMap`: acquire and update", "values_update*/lockmap"),
     ],
     saved_only: &[
-        "requests_write_4_keys*/dashmap",
         "requests_write*/dashmap",
         "requests_read_4_keys*/dashmap",
         "values_guard_churn*/lockmap",
@@ -237,16 +240,14 @@ const LATENESS: Table = Table {
     ],
     rows: &[
         ("Steady, `Sessions`", "lapse_sessions_steady/*"),
+        ("Steady, `Sessions::expired`", "lapse_sessions_received_steady/*"),
         ("Steady, `LeaseTable`", "lapse_table_steady/*"),
         ("The same, 100 ms retention", "lapse_table_tenth_steady/*"),
         ("Flood, `Sessions`", "lapse_sessions_flood_t64/*"),
+        ("Flood, `Sessions::expired`", "lapse_sessions_received_flood_t64/*"),
         ("Flood, `LeaseTable`", "lapse_table_flood_t64/*"),
     ],
-    saved_only: &[
-        "lapse_sessions_received_flood_t64/*",
-        "lapse_sessions_received_steady/*",
-        "lapse_table_half_steady/*",
-    ],
+    saved_only: &["lapse_table_half_steady/*"],
 };
 
 const TABLE: Table = Table {
@@ -254,11 +255,14 @@ const TABLE: Table = Table {
     heading: "Keys",
     columns: THREADS,
     rows: &[
+        ("16 recurring", "grant_release_key16*/best"),
+        ("1,024 recurring", "grant_release_key1k*/best"),
+        ("65,536 recurring", "grant_release_key64k*/best"),
         ("1,000,000 recurring", "grant_release_key1m*/best"),
         ("One-off", "one_off_u64*/maps"),
         ("One-off, 30,000 held", "one_off_u64_30000*/maps"),
     ],
-    saved_only: &["grant_release_key16*/best", "grant_release_key64k*/best"],
+    saved_only: &[],
 };
 
 const POOL: Table = Table {
@@ -283,11 +287,11 @@ const RUNNER: Table = Table {
     name: "runner",
     heading: "Workers, load",
     columns: &[
-        column("Runner", &["loop"], Field::Ours),
-        column("Our loop", &["loop"], Field::Ratio),
-        column("apalis", &["apalis"], Field::Ratio),
-        column("Plain tokio", &["tokio"], Field::Ratio),
-        column("Channel", &["channel"], Field::Ratio),
+        column("The runner's time", &["loop"], Field::Ours),
+        column("Ratio to a worker loop", &["loop"], Field::Ratio),
+        column("To apalis", &["apalis"], Field::Ratio),
+        column("To plain tokio", &["tokio"], Field::Ratio),
+        column("To a channel", &["channel"], Field::Ratio),
     ],
     rows: &[
         ("32 tasks, backlog", "runner_tasks_backlog/*"),
@@ -309,6 +313,10 @@ const OTHERS: Table = Table {
     columns: TIMES,
     rows: &[
         (
+            "Push, claim and finish a job | a `crossbeam-channel` send and receive",
+            "claim_finish/channel",
+        ),
+        (
             "One of four permits | a prefilled `DashMap` of tokio semaphores",
             "permits_0_of_4/semaphore",
         ),
@@ -322,7 +330,7 @@ const OTHERS: Table = Table {
             "after_200000/fresh",
         ),
     ],
-    saved_only: &["claim_finish/channel", "permits_shared/key_mutex", "convoy_permit_t128/lock"],
+    saved_only: &["permits_shared/key_mutex", "convoy_permit_t128/lock"],
 };
 
 const LEASE_MEMORY: Table = Table {
