@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::mpsc::{self, Receiver, Sender, TryRecvError};
 use std::thread;
 use std::time::Duration;
 
@@ -28,13 +28,15 @@ struct Shared {
 fn work(shared: &Shared, inbox: &Receiver<(usize, Grant)>) -> Result<(), Error> {
     let mut owned = Vec::new(); // A return or a panic drops the guards, which releases the leases.
     loop {
-        match inbox.recv_timeout(POLL) {
+        match inbox.try_recv() {
             Ok((partition, grant)) => {
-                owned.push((partition, LeaseGuard::from_grant(&shared.table, grant)?));
+                let lease = LeaseGuard::from_grant(&shared.table, grant)?;
+                lease.renew(TERM)?; // The grant may have waited in the inbox for a round.
+                owned.push((partition, lease));
                 continue;
             }
-            Err(RecvTimeoutError::Disconnected) => return Ok(()), // Replaced, or shut down.
-            Err(RecvTimeoutError::Timeout) => {}
+            Err(TryRecvError::Disconnected) => return Ok(()), // Replaced, or shut down.
+            Err(TryRecvError::Empty) => thread::sleep(POLL),
         }
         for (partition, lease) in &owned {
             lease.renew(TERM)?;
