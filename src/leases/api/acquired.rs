@@ -1,5 +1,7 @@
 //! Keeps the leases that `acquire_all` has so far idle, while it waits for the next, at a constant cost for each wait.
 //!
+//! Read `docs/internals/idle.md` and [`crate::idle`] first. They explain relays, strikes, and how a wait lapses.
+//!
 //! [`Lease::renew_until`] moves its lease's deadline for every wait, which would be quadratic here. Instead each lease is
 //! *enrolled* once, and one [`Relay`] watches the task for all of them. If its wait lapses, they all expire.
 

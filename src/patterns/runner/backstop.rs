@@ -128,10 +128,10 @@ fn take_step<T: Send + Sync + 'static, K: Key>(
         }
         Step::Return { from, deadline } => {
             let to = from + BATCH;
-            shared.change(|state| (from..to).for_each(|slot| state.interrupt(slot)));
+            shared.change(|state| (from..to).for_each(|slot| state.abandon_at_deadline(slot)));
             return_jobs(shared);
             // A supervisor that has blocked halfway may have left more than a batch.
-            if to < slots || shared.change(|state| !state.interrupted.is_empty()) {
+            if to < slots || shared.change(|state| !state.to_return.is_empty()) {
                 return ControlFlow::Break(Step::Return { from: to, deadline });
             }
             Backstop::Due(after(shared, deadline, CLEANUP_LIMIT + HEAD_START), Step::Publish)
@@ -172,11 +172,11 @@ fn withdraw_requests<T: Send + Sync + 'static, K: Key>(
     }
 }
 
-/// Ends the claims of a batch of interrupted jobs.
+/// Ends the claims of a batch of the jobs [to return](State::to_return).
 fn return_jobs<T: Send + Sync + 'static, K: Key>(shared: &SharedRunner<T, K>) {
     for _ in 0..BATCH {
-        let Some(job) = shared.change(|state| state.interrupted.pop_front()) else { return };
-        let unpublished = job.claim().take_requests();
+        let Some(job) = shared.change(|state| state.to_return.pop_front()) else { return };
+        let unpublished = job.claim().take_choices();
         let confirmation = panics::catch(|| job.claim().end(Ending::With(Outcome::Return)));
         shared.leave_errand(PendingErrand::DropOther(Box::new(unpublished)));
         let Some(confirmation) = confirmation else {

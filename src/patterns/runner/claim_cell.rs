@@ -28,9 +28,9 @@ use crate::sync::{Lock, panics};
 pub(super) type Confirmation = Reply<Result<(), String>>;
 pub(super) type Publish = Box<dyn FnOnce() + Send>;
 
-/// What a handler has asked for, besides returning its result.
+/// What a handler has chosen for its job, besides returning its result.
 #[derive(Default)]
-pub(super) struct Requests {
+pub(super) struct Choices {
     pub(super) is_permanent: bool,
     pub(super) gives_back: bool,
     pub(super) on_finish: Vec<Publish>,
@@ -54,10 +54,10 @@ pub(super) trait AnyClaim: Send + Sync {
     /// Returns whether the lease was lost because the queue was unreachable.
     fn is_cut_off(&self) -> bool;
     fn stop_signal(&self) -> &StopSignal;
-    /// Runs `change` under the lock, unless the requests were taken.
-    fn request(&self, change: &mut dyn FnMut(&mut Requests));
-    /// Returns the handler's requests, and ignores later ones.
-    fn take_requests(&self) -> Requests;
+    /// Runs `change` under the lock, unless the choices were taken.
+    fn choose(&self, change: &mut dyn FnMut(&mut Choices));
+    /// Returns the handler's choices, and ignores later ones.
+    fn take_choices(&self) -> Choices;
     fn delay_if_lost(&self, delay: Duration);
     fn confirmation_timeout(&self) -> Option<Duration>;
     /// Wakes `alarm` once the lease is revoked or has ended. The worker calls this or `set_alarm` before the handler starts.
@@ -98,7 +98,7 @@ struct Held<C: BackendClaim> {
     claim: C,
     /// `None` until the worker or the supervisor watches the lease, and while the supervisor polls it.
     loss: Option<Loss<C::LeaseKey>>,
-    requests: Option<Requests>,
+    choices: Option<Choices>,
 }
 
 /// What the supervisor waits for, before it takes a job from its worker.
@@ -119,7 +119,7 @@ impl<C: BackendClaim> ClaimCell<C> {
     pub(super) fn new(mut claim: C) -> Self {
         Self {
             watch: claim.lease().watch(),
-            held: Lock::new(Some(Held { claim, loss: None, requests: Some(Requests::default()) })),
+            held: Lock::new(Some(Held { claim, loss: None, choices: Some(Choices::default()) })),
             is_taken: AtomicBool::new(false),
             renewals: Lock::new(Renewals { limit: None, waits: None }),
             stop: StopSignal::new(),
@@ -180,7 +180,7 @@ impl<C: BackendClaim> ClaimCell<C> {
         // Relaxed: as in `renewing`.
         self.is_taken.store(true, Ordering::Relaxed);
         self.stop.raise();
-        panics::catch(|| drop(held.requests));
+        panics::catch(|| drop(held.choices));
         held.claim
     }
 }
@@ -229,12 +229,12 @@ impl<C: BackendClaim> AnyClaim for ClaimCell<C> {
         &self.stop
     }
 
-    fn request(&self, change: &mut dyn FnMut(&mut Requests)) {
-        self.with(|held| held.requests.as_mut().map(change));
+    fn choose(&self, change: &mut dyn FnMut(&mut Choices)) {
+        self.with(|held| held.choices.as_mut().map(change));
     }
 
-    fn take_requests(&self) -> Requests {
-        self.with(|held| held.requests.take()).flatten().unwrap_or_default()
+    fn take_choices(&self) -> Choices {
+        self.with(|held| held.choices.take()).flatten().unwrap_or_default()
     }
 
     fn delay_if_lost(&self, delay: Duration) {

@@ -76,7 +76,7 @@ impl<T, K> Job<T, K> {
     /// ```
     #[must_use = "return the error from the handler"]
     pub fn permanent<E>(&self, error: E) -> E {
-        self.claim().request(&mut |requests| requests.is_permanent = true);
+        self.claim().choose(&mut |choices| choices.is_permanent = true);
         error
     }
 
@@ -192,7 +192,7 @@ impl<T, K> Job<T, K> {
     /// ready jobs, from the fourth time in a row after a delay of 10 ms that doubles up to 1 s.
     #[doc(alias("nack", "release", "requeue"))]
     pub fn give_back(&self) {
-        self.claim().request(&mut |requests| requests.gives_back = true);
+        self.claim().choose(&mut |choices| choices.gives_back = true);
     }
 
     /// Calls `publish` if this attempt is the one that finishes the job, after the handler has returned `Ok`. A slow
@@ -227,7 +227,7 @@ impl<T, K> Job<T, K> {
     #[doc(alias = "finish_with")]
     pub fn on_finish(&self, publish: impl FnOnce() + Send + 'static) {
         let mut publish: Option<Publish> = Some(Box::new(publish));
-        self.claim().request(&mut |requests| requests.on_finish.extend(publish.take()));
+        self.claim().choose(&mut |choices| choices.on_finish.extend(publish.take()));
     }
 
     /// Returns the fencing token if the lease is still valid, without renewing it.

@@ -40,6 +40,46 @@
 //! A job that has used all its attempts is buried. Delivery is at least once, so make the handler idempotent, fence
 //! its writes with [`Job::token`], or publish its result with [`Job::on_finish`].
 
+// To follow a job, read `shared` and then `worker`. The workers and the supervisor are all tasks, or all threads.
+//
+// | file            | job                                                         | runs on                            |
+// |-----------------|-------------------------------------------------------------|------------------------------------|
+// | `builder`       | configures and starts a runner                              | the caller                         |
+// | `running`       | the handle, which awaits the result or begins a shutdown    | the caller                         |
+// | `settings`      | what the builder has set                                    |                                    |
+// | `report`        | the failures and the summary that users see                 |                                    |
+// | `backend`       | the traits that a queue implements                          |                                    |
+// | `source`        | a queue's `next`, with its types erased                     | a worker                           |
+// | `shared`        | the lock, and the rule for who ends a claim                 | any thread                         |
+// | `state`         | what is under that lock                                     | any thread                         |
+// | `slot`          | one worker's part of the state                              | any thread                         |
+// | `worker`        | **the loop**: claims a job, runs it, and ends its claim     | a worker                           |
+// | `request`       | a request for a job, which the backstop can withdraw        | a worker                           |
+// | `interrupts`    | ends the waits of a dismissed worker                        | a worker                           |
+// | `tally`         | turns a handler's result into an outcome                    | a worker                           |
+// | `backoff`       | the default delay of a retry                                | a worker                           |
+// | `error_text`    | turns an error into text, and recognises `Permanent`        | a worker                           |
+// | `job`           | the handler's argument                                      | the handler                        |
+// | `renew_until`   | the future of a handler's wait                              | the handler                        |
+// | `waits`         | keeps a job's lease while any wait is pending               | the handler, a sender, the sweeper |
+// | `claim_cell`    | a claim that the handler and the runner share               | any thread                         |
+// | `alarm`         | tells the supervisor of a lost lease                        | the sweeper, or whoever finds it   |
+// | `supervisor`    | starts and replaces workers, and enforces a shutdown        | the supervisor                     |
+// | `backstop`      | enforces a shutdown if the executor is blocked              | the sweeper                        |
+// | `backstop_step` | the progress of the backstop                                |                                    |
+//
+// A worker alternates between *idle* and *busy* until it is *dismissed*. Then it claims no further job, and exits:
+//
+// | it is dismissed as     | when                                                        | its job                     |
+// |------------------------|-------------------------------------------------------------|-----------------------------|
+// | the runner has stopped | a shutdown begins, or the queue is closed or has run empty  | runs on, until the deadline |
+// | it is *retired*        | it is an idle thread that the load no longer needs          | runs on, if it just got one |
+// | it is *abandoned*      | its lease is lost, its thread hangs, or the deadline passes | is taken out of its slot    |
+//
+// The other terms are not states. To *disturb* a worker is to wake it, so that it checks the state. If it is dismissed, an
+// *interrupt* can then end its wait. A handler is *cancelled* when that drops its future. A *stranded* task was woken, but
+// is queued on a blocked thread: see `patterns::lifo`.
+
 mod alarm;
 pub mod backend;
 mod backoff;

@@ -51,7 +51,7 @@ pub(super) struct State<T, K> {
     /// The supervisor scans again within a term, so it need not be woken for a new watchdog.
     pub(super) will_scan: bool,
     /// Jobs that were taken from their workers at the deadline. Whoever takes one from here returns it to the queue.
-    pub(super) interrupted: VecDeque<Job<T, K>>,
+    pub(super) to_return: VecDeque<Job<T, K>>,
     /// Jobs that were returned to the queue, until that confirms it.
     pub(super) returns: Vec<Return<T, K>>,
     /// Failed attempts that the backend has reported, for the supervisor to pass on.
@@ -60,7 +60,7 @@ pub(super) struct State<T, K> {
     pub(super) errands: VecDeque<PendingErrand<T, K>>,
     /// The shutdown deadline, until the supervisor picks it up.
     pub(super) deadline: Option<Reply<()>>,
-    /// The backstop has seen the deadline pass. A task then [interrupts](Self::interrupt) its job instead of ending it.
+    /// The backstop has seen the deadline pass. A task then [gives up](Self::abandon_at_deadline) its job instead of ending it.
     pub(super) is_past_deadline: bool,
     pub(super) backstop: Backstop,
     pub(super) backstop_timer: Timer,
@@ -88,7 +88,7 @@ impl<T, K> State<T, K> {
             alarms: Vec::new(),
             has_new_watchdog: false,
             will_scan: false,
-            interrupted: VecDeque::new(),
+            to_return: VecDeque::new(),
             returns: Vec::new(),
             failures: Vec::new(),
             errands: VecDeque::new(),
@@ -166,11 +166,11 @@ impl<T, K> State<T, K> {
         self.take_job(slot)
     }
 
-    /// If the worker in a slot has a job, abandons it, and lists the job as [interrupted](Self::interrupted).
-    pub(super) fn interrupt(&mut self, slot: usize) {
+    /// If the worker in a slot has a job, abandons it, and adds the job to those [to return](Self::to_return).
+    pub(super) fn abandon_at_deadline(&mut self, slot: usize) {
         if self.slots.get(slot).is_some_and(|slot| slot.job.is_some()) {
             let job = self.abandon(slot);
-            self.interrupted.extend(job);
+            self.to_return.extend(job);
         }
     }
 

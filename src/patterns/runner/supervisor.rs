@@ -193,11 +193,11 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
         #[cfg(feature = "tracing")]
         let _no_subscriber = log::Forward::new();
         let shared = self.shared.clone();
-        let requests = job.claim().take_requests();
+        let choices = job.claim().take_choices();
         // The claim goes first. A task runs both errands itself, and the destructor may block.
         self.shared.delegate(Errand::Notify, move || end(&shared, job));
-        if !requests.on_finish.is_empty() {
-            self.shared.delegate(Errand::Dispose, || drop(requests));
+        if !choices.on_finish.is_empty() {
+            self.shared.delegate(Errand::Dispose, || drop(choices));
         }
     }
 
@@ -257,10 +257,11 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
     }
 
     fn return_jobs(&mut self) {
-        self.shared
-            .change(|state| (0..state.slots.capacity()).for_each(|slot| state.interrupt(slot)));
+        self.shared.change(|state| {
+            (0..state.slots.capacity()).for_each(|slot| state.abandon_at_deadline(slot));
+        });
         // One at a time, so that the backstop finds the others if this task blocks in a destructor.
-        while let Some(job) = self.shared.change(|state| state.interrupted.pop_front()) {
+        while let Some(job) = self.shared.change(|state| state.to_return.pop_front()) {
             self.give_back(job);
         }
     }

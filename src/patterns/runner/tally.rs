@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use super::backend::Outcome;
-use super::claim_cell::{Ending, Requests};
+use super::claim_cell::{Choices, Ending};
 use super::error_text::Examined;
 use super::job::Job;
 use super::report::Summary;
@@ -38,7 +38,7 @@ type Handled = Result<Result<(), Examined>, String>;
 /// Returns how to end the claim of a handler that has returned or panicked, and how that counts if it succeeds.
 pub(super) fn decide<T, K>(job: &Job<T, K>, handled: Handled, delay: Duration) -> (Ending, Tally) {
     let claim = job.claim();
-    let Requests { is_permanent, gives_back, on_finish } = claim.take_requests();
+    let Choices { is_permanent, gives_back, on_finish } = claim.take_choices();
     let (is_over, is_revoked) = (claim.check().is_err(), claim.is_revoked());
     let returned = (Ending::With(Outcome::Return), Tally::Returned);
     let fail = |error: String, is_permanent| {

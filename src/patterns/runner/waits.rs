@@ -1,6 +1,8 @@
 //! The waits of one job. Clones of a job can wait and renew at the same time, so one rule decides for all of them:
 //! **a pending wait and an unexpired limit each keep the job, and nothing else does.**
 //!
+//! Read `docs/internals/idle.md` and [`crate::idle`] first. They explain relays, probes, and how a wait lapses.
+//!
 //! The handler's calls exclude each other by the lock of the job's renewals. Each applies the rule to the lease. The thread that counts
 //! the last wait out takes no lock, and only ever ends the job:
 //!
