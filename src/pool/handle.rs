@@ -85,7 +85,7 @@ impl Pool {
 
     /// Submits a closure as [`run`](Self::run) does. Closures with the same key run one at a time, in submission order.
     /// Those that wait for their key occupy no thread. If one is cancelled before its start, the next takes its place in the
-    /// queue.
+    /// queue. Closures in such places get at most every second turn while others are ready.
     ///
     /// A hung closure loses its key, so the key's next closure can overlap with it. Call [`Work::check`] under the lock
     /// that guards the data, or fence writes with [`Work::token`].

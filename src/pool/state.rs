@@ -201,7 +201,7 @@ impl State {
         if let Duty::Running(task) = mem::replace(&mut self.seats[seat].duty, Duty::Hung(None)) {
             self.seats[seat].duty = Duty::Hung(task.key);
             let blocked = task.key.map(|key| self.queue.add_hung(key)).unwrap_or_default();
-            self.queue.release(task.key, true);
+            self.queue.release(task.key, None);
             self.fail(task, error);
             self.fail_all(blocked, &PoolError::Exhausted);
         }

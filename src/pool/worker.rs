@@ -10,6 +10,7 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::error::PoolError;
+use super::queue::Pick;
 use super::state::{Duty, Phase, Shared, State};
 use super::task::{Notice, TaskRef};
 use super::work::Work;
@@ -33,7 +34,7 @@ struct Worker {
 }
 
 enum Next {
-    Run(TaskRef, Token),
+    Run(TaskRef, Pick, Token),
     Park,
     Exit,
 }
@@ -87,7 +88,7 @@ impl Worker {
         loop {
             // Take a closure, or list this worker as idle.
             match self.next(&mut state, now) {
-                Next::Run(task, token) => {
+                Next::Run(task, pick, token) => {
                     // Find a thread for the next closure, as this one may take long.
                     let peer = state.dispatch();
                     drop(state);
@@ -106,7 +107,8 @@ impl Worker {
                     // Free its key and publish its outcome, unless the supervisor has given up on this worker.
                     state = self.pool.state.lock();
                     state.is_brief = now.saturating_sub(start) <= brief;
-                    let Some(notice) = self.release(&mut state, now, has_run) else { return };
+                    let unused = if has_run { None } else { Some(pick) };
+                    let Some(notice) = self.release(&mut state, now, unused) else { return };
 
                     // Wake the caller. If none waits, one critical section ends this closure and takes the next.
                     if notice.has_recipient() {
@@ -147,7 +149,7 @@ impl Worker {
             Duty::Searching => state.searching -= 1,
             _ => {}
         }
-        let Some(task) = state.queue.pop() else {
+        let Some((task, pick)) = state.queue.pop() else {
             state.queue.shrink();
             state.seats[self.seat].duty = Duty::Idle(now);
             state.idle.push(self.seat);
@@ -165,7 +167,7 @@ impl Worker {
         }
         state.seats[self.seat].duty = Duty::Running(task.clone());
         state.last_token += 1;
-        Next::Run(task, Token::new(state.last_token).expect("it counts from 1"))
+        Next::Run(task, pick, Token::new(state.last_token).expect("it counts from 1"))
     }
 
     /// Runs a closure whose lease has started. Returns the tick at which it has returned.
@@ -183,7 +185,7 @@ impl Worker {
 
     /// Frees the key and the capacity of the worker's closure, and settles it. Returns `None` if the supervisor has.
     #[inline]
-    fn release(&self, state: &mut State, now: u64, has_run: bool) -> Option<Notice> {
+    fn release(&self, state: &mut State, now: u64, unused: Option<Pick>) -> Option<Notice> {
         let duty = &mut state.seats[self.seat].duty;
         let Duty::Running(task) = duty else { return None };
         let watchdog = Watchdog::new(now.saturating_add(task.validity));
@@ -194,7 +196,7 @@ impl Worker {
         if state.active < state.threads {
             state.set_active(self.seat, true);
         }
-        state.queue.release(task.key, has_run);
+        state.queue.release(task.key, unused);
         // A task that has not ended was not started, because its caller's timeout had passed.
         Some(state.settle(task, PoolError::TimedOut))
     }

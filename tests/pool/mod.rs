@@ -4,6 +4,7 @@ mod cancelled;
 mod detached;
 mod faults;
 mod guarantees;
+mod overload;
 mod reports;
 mod rules;
 mod search;

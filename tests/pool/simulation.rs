@@ -21,6 +21,8 @@ struct Closure {
     /// `None` if the caller has left.
     run: Option<Run<u64>>,
     gate: Gate,
+    /// It has the place of a cancelled closure.
+    is_heir: bool,
 }
 
 impl Closure {
@@ -36,8 +38,12 @@ struct Model {
     rig: Rig,
     threads: usize,
     max_threads: usize,
-    /// In the order in which they get threads.
+    /// In the order of their places.
     ready: VecDeque<Closure>,
+    /// The last closure that has started is an heir.
+    was_heir: bool,
+    /// How often a closure has started before an heir that was ahead of it.
+    overtakes: u64,
     /// Behind a ready or running closure with the same key.
     blocked: Vec<Closure>,
     running: Vec<(Closure, Work)>,
@@ -60,7 +66,7 @@ impl Model {
 
     fn submit(&mut self, key: Option<u64>, value: u64) {
         let Gated { run, gate } = self.rig.submit(key, value);
-        let mut closure = Closure { key, value, run: Some(run), gate };
+        let mut closure = Closure { key, value, run: Some(run), gate, is_heir: false };
         self.submissions += 1;
         let same_key = self.keys().filter(|other| key.is_some() && *other == key).count();
         let rejection = if self.is_closed {
@@ -97,7 +103,7 @@ impl Model {
         let mut closure = match self.ready.remove(at) {
             Some(head) => {
                 if let Some(next) = self.blocked.iter().position(|it| it.key == head.key) {
-                    self.ready.insert(at, self.blocked.remove(next));
+                    self.ready.insert(at, Closure { is_heir: true, ..self.blocked.remove(next) });
                 }
                 head
             }
@@ -110,7 +116,7 @@ impl Model {
 
     /// Lets a running closure return or panic.
     fn end(&mut self, at: usize, panics: bool) {
-        let (Closure { key, value, run, gate }, _) = self.running.remove(at);
+        let (Closure { key, value, run, gate, .. }, _) = self.running.remove(at);
         let outcome = if panics {
             gate.open.send(()).unwrap();
             self.totals.panicked += 1;
@@ -162,10 +168,31 @@ impl Model {
         }
     }
 
+    /// Takes a step of a load in which keys queue up and their callers leave.
+    fn overloaded_step(&mut self, random: &mut Rng, value: u64) {
+        let has_successor = |it: &Closure| self.blocked.iter().any(|next| next.key == it.key);
+        match self.ready.iter().position(has_successor) {
+            Some(at) if random.bool() => self.cancel_queued(at),
+            _ if self.keys().count() < CAPACITY => {
+                self.submit((!random.one_in(8)).then(|| random.u64(..3)), value);
+            }
+            _ => self.step(random, value),
+        }
+    }
+
+    /// Takes the first ready closure. An heir follows another only if nothing else is ready.
+    fn pop(&mut self) -> Option<Closure> {
+        let at = self.ready.iter().position(|it| !(self.was_heir && it.is_heir)).unwrap_or(0);
+        let closure = self.ready.remove(at)?;
+        self.was_heir = closure.is_heir;
+        self.overtakes += u64::from(at > 0);
+        Some(closure)
+    }
+
     /// Starts what has a thread, and compares.
     fn catch_up(&mut self) {
         while self.running.len() < self.threads.min(self.max_threads - self.hung.len()) {
-            let Some(closure) = self.ready.pop_front() else { break };
+            let Some(closure) = self.pop() else { break };
             let work = closure.gate.started();
             if let Some(key) = closure.key {
                 assert!(self.tokens[key as usize].replace(work.token()) < Some(work.token()));
@@ -191,35 +218,50 @@ impl Model {
     }
 }
 
+/// Runs a random script, and returns how often an heir was overtaken.
+fn simulate(seed: u64, step: fn(&mut Model, &mut Rng, u64)) -> u64 {
+    let mut random = Rng::with_seed(seed);
+    let (threads, spare) = (random.usize(1..4), random.usize(..3));
+    let mut model = Model {
+        rig: Rig::with(threads, |pool| {
+            pool.max_hung_threads(spare).max_capacity(CAPACITY).max_key_capacity(KEY_CAPACITY)
+        }),
+        threads,
+        max_threads: threads + spare,
+        ready: VecDeque::new(),
+        was_heir: false,
+        overtakes: 0,
+        blocked: Vec::new(),
+        running: Vec::new(),
+        hung: Vec::new(),
+        tokens: [None; 3],
+        is_closed: false,
+        submissions: 0,
+        totals: PoolMetrics::default(),
+    };
+    for value in 0..80 {
+        step(&mut model, &mut random, value);
+        model.rig.assert_counts(model.submissions);
+        model.catch_up();
+    }
+    assert_eq!(model.rig.pool.shutdown(Duration::ZERO).wait_timeout(PATIENCE), Some(()));
+    model.running.iter_mut().for_each(|(it, _)| it.ends_with(Err(PoolError::Interrupted)));
+    model.fail_queued(&PoolError::Closed);
+    model.totals.hangs += model.running.len() as u64;
+    model.check_totals();
+    model.overtakes
+}
+
 #[test]
 fn a_pool_agrees_with_its_model() {
-    for_seeds(if full() { 5_000 } else { 40 }, |seed| {
-        let mut random = Rng::with_seed(seed);
-        let (threads, spare) = (random.usize(1..4), random.usize(..3));
-        let mut model = Model {
-            rig: Rig::with(threads, |pool| {
-                pool.max_hung_threads(spare).max_capacity(CAPACITY).max_key_capacity(KEY_CAPACITY)
-            }),
-            threads,
-            max_threads: threads + spare,
-            ready: VecDeque::new(),
-            blocked: Vec::new(),
-            running: Vec::new(),
-            hung: Vec::new(),
-            tokens: [None; 3],
-            is_closed: false,
-            submissions: 0,
-            totals: PoolMetrics::default(),
-        };
-        for value in 0..80 {
-            model.step(&mut random, value);
-            model.rig.assert_counts(model.submissions);
-            model.catch_up();
-        }
-        assert_eq!(model.rig.pool.shutdown(Duration::ZERO).wait_timeout(PATIENCE), Some(()));
-        model.running.iter_mut().for_each(|(it, _)| it.ends_with(Err(PoolError::Interrupted)));
-        model.fail_queued(&PoolError::Closed);
-        model.totals.hangs += model.running.len() as u64;
-        model.check_totals();
+    for_seeds(if full() { 5_000 } else { 40 }, |seed| _ = simulate(seed, Model::step));
+}
+
+#[test]
+fn an_overloaded_pool_agrees_with_its_model() {
+    for_seeds(if full() { 1_000 } else { 20 }, |seed| {
+        // Each seed runs scripts until one reaches the rule for heirs.
+        let mut scripts = seed * 200..(seed + 1) * 200;
+        assert!(scripts.any(|script| simulate(script, Model::overloaded_step) > 0));
     });
 }
