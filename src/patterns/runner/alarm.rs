@@ -6,6 +6,9 @@
 //! - Its lease stores the number of the alarm. Any call that finds the lease expired rings that.
 //! - Its slot has one timer, which stays set from job to job. That fires by the end of the job's first term.
 //!
+//! Here that end is rounded down to a multiple of an eighth of the term. Idle workers take turns, so each job may set another
+//! slot's timer, and would otherwise wake the sweeper once.
+//!
 //! | the timer finds | and |
 //! |---|---|
 //! | no job | stays off until the next job |

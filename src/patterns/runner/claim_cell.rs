@@ -62,7 +62,7 @@ pub(super) trait AnyClaim: Send + Sync {
     fn confirmation_timeout(&self) -> Option<Duration>;
     /// Wakes `alarm` once the lease is revoked or has ended. The worker calls this or `set_alarm` before the handler starts.
     fn watch(&self, alarm: &Waker);
-    /// Stands in for [`watch`](Self::watch) on a lease that nothing can revoke. Returns the tick at which its term ends.
+    /// Stands in for [`watch`](Self::watch) on a lease that nothing can revoke. Returns the end of its term, rounded down.
     fn set_alarm(&self, alarm: &LossAlarm) -> u64;
     /// Returns a call that starts to watch the lease for that alarm. This takes no lock, and the call none of the cell.
     fn prepare_watching(&self) -> Box<dyn FnOnce()>;

@@ -12,7 +12,7 @@ use crate::timers::Timer;
 
 pub(super) struct WorkerSlot<T, K> {
     pub(super) job: Option<Job<T, K>>,
-    /// The end of the job's first term, if [nothing watches](super::alarm) its lease yet.
+    /// The end of the job's first term, rounded down, if [nothing watches](super::alarm) its lease yet.
     pub(super) unwatched_until: Option<u64>,
     /// Fires by `unwatched_until`.
     pub(super) timer: Timer,

@@ -105,6 +105,45 @@ fn one_sweep_finds_a_hang_although_the_timer_was_set_for_an_earlier_job() {
     assert_eq!(service.cancel(), [2]);
 }
 
+/// Idle workers take turns, so each of these jobs sets the timer of another slot.
+#[test]
+fn the_timers_of_a_grown_runner_share_their_sweeps() {
+    const JOBS: u64 = 1_500;
+    const INTERVAL: Duration = Duration::from_millis(48);
+    let mut service = Service::new(Queue::new(), 1_000);
+    for key in JOBS..JOBS + 500 {
+        service.run(key, HUNG, PushOptions::new());
+    }
+    service.queue.world.pass(2 * TERM);
+    assert_eq!(service.cancel().len(), 500);
+    assert!(service.executor.tasks.len() > 1_000);
+
+    let mut sweeps = 0;
+    for key in 0..JOBS {
+        service.queue.jobs.push(key, QUICK).unwrap();
+        service.executor.round();
+        let sleep = service.queue.world.leases.sweep();
+        sweeps += u64::from(sleep.is_some_and(|sleep| sleep <= INTERVAL));
+        service.queue.world.clock.advance(INTERVAL);
+    }
+    service.executor.settle();
+    assert_eq!(service.queue.jobs.metrics().finished, JOBS);
+    assert!((1..JOBS / 20).contains(&sweeps), "{sweeps} sweeps");
+}
+
+#[test]
+fn a_hang_is_found_on_time_wherever_it_starts_between_two_shared_sweeps() {
+    for offset in [TICK, TERM / 16, TERM / 8 - TICK] {
+        let mut service = Service::new(Queue::new(), 1);
+        service.queue.world.jump(offset);
+        service.run(1, HUNG, PushOptions::new());
+        service.queue.world.pass(LIMIT - TICK);
+        assert!(!service.is_any_task_woken(), "{offset:?}");
+        service.queue.world.jump(TICK);
+        assert_eq!(service.cancel(), [1], "{offset:?}");
+    }
+}
+
 #[test]
 fn any_call_that_finds_the_loss_cancels_the_handler_without_a_sweep() {
     let calls: [fn(&Queue, &Job); 4] = [

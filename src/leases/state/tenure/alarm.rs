@@ -9,13 +9,16 @@ use crate::leases::state::loss_alarm::LossAlarm;
 use crate::threads::destructors;
 
 impl<K: Key> Tenure<K> {
-    /// Makes the loss of an unshared lease ring `alarm`, and returns the tick at which its term ends.
+    /// Makes the loss of an unshared lease ring `alarm`, and returns a tick at most one margin before its term ends.
     ///
     /// If the lease is still in use then, the caller must call [`watch_for_alarm`](Self::watch_for_alarm).
     pub(crate) fn set_alarm(&self, alarm: &LossAlarm) -> u64 {
         let unshared = self.holder.leases.unshared.as_ref().expect("only these have alarms");
         self.lease().alarm().set(alarm);
-        unshared.deadline(self.lease()).saturating_sub(self.holder.terms.margin)
+        let margin = self.holder.terms.margin;
+        let end = unshared.deadline(self.lease()).saturating_sub(margin);
+        // Round, so that the timers of many leases share a sweep. Downwards, so that no loss is found later for it.
+        end - end % margin.max(1)
     }
 
     /// Makes the sweeper check the lease at the end of each term. While the lease is valid, and at its release, that
