@@ -24,7 +24,7 @@ pub struct QueueMetrics {
     pub oldest_blocked: Option<Duration>,
     /// The total number of finished jobs.
     pub finished: u64,
-    /// The total number of failed attempts after which a retry was scheduled.
+    /// The total number of failed attempts after which a retry or a rerun was scheduled.
     pub retries: u64,
     /// The total number of times that a job was buried.
     pub dead_letters: u64,

@@ -8,6 +8,7 @@ mod model;
 mod producers;
 mod queue;
 mod reports;
+mod reruns;
 // That build has no other crates.
 #[cfg(not(leasehold_tiny))]
 mod runtimes;

@@ -62,7 +62,14 @@ impl<K: Key, T> State<K, T> {
         #[cfg(feature = "tracing")]
         self.unlogged.extend(Unlogged::new(&self.entries[id], &outcome));
         if let Some((item, ready_at)) = self.reruns.remove(&id) {
-            self.totals.finished += u64::from(matches!(outcome, Outcome::Finished));
+            match outcome {
+                Outcome::Finished => self.totals.finished += 1,
+                // The key runs again, so even a last attempt leaves no dead letter.
+                Outcome::Failed(..) | Outcome::Crashed(_) | Outcome::Buried(_) => {
+                    self.totals.retries += 1;
+                }
+                Outcome::NotClaimed | Outcome::KeyHeld(_) | Outcome::Dropped => {}
+            }
             // The newer item supersedes this one, whatever the outcome.
             self.replace(id, item);
             self.schedule(id, ready_at.max(at));
