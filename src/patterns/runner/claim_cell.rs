@@ -33,6 +33,8 @@ pub(super) type Publish = Box<dyn FnOnce() + Send>;
 pub(super) struct Choices {
     pub(super) is_permanent: bool,
     pub(super) gives_back: bool,
+    /// Replaces the backoff, if the handler returns an error.
+    pub(super) retry_delay: Option<Duration>,
     pub(super) on_finish: Vec<Publish>,
 }
 

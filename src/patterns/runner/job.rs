@@ -80,6 +80,40 @@ impl<T, K> Job<T, K> {
         error
     }
 
+    /// Sets the delay before the next attempt, and returns `error` unchanged. If the handler then returns an error, the
+    /// job is retried `delay` later. That replaces the [backoff](super::Runner::backoff) for this attempt alone, without
+    /// its jitter or bounds.
+    ///
+    /// The attempt counts, so the job is buried if it was the last. A [permanent](super::Permanent) error,
+    /// [`give_back`](Self::give_back), a revocation and a pending rerun each override the delay. A handler that panics or
+    /// hangs gets the usual backoff. Of several calls the last one counts, even if its `error` is discarded.
+    ///
+    /// Any delay is valid. With zero, the job goes behind the ready ones. With [`Duration::MAX`], it stays delayed until
+    /// you remove or rerun it, and [`until_empty`](super::Runner::until_empty) waits for it. So cap a delay that
+    /// comes from a server that you do not trust.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::runner::Job;
+    /// use std::time::Duration;
+    /// # struct Response { retry_after: Option<Duration> }
+    /// # fn post(_url: &str) -> Response { Response { retry_after: None } }
+    ///
+    /// fn notify(job: Job<String>) -> Result<(), &'static str> {
+    ///     if let Some(delay) = post(job.item()).retry_after {
+    ///         return Err(job.retry_in(delay, "rate limited"));
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    #[must_use = "return the error from the handler"]
+    #[doc(alias = "retry_after")]
+    pub fn retry_in<E>(&self, delay: Duration, error: E) -> E {
+        self.claim().choose(&mut |choices| choices.retry_delay = Some(delay));
+        error
+    }
+
     /// Renews the lease for another term, and returns the fencing token. A handler that runs longer than the term
     /// calls this before each step.
     ///

@@ -31,6 +31,7 @@
 //! |---|---|---|
 //! | returns `Ok` | is finished | |
 //! | returns `Err`, or panics | is retried after a [backoff](Runner::backoff) | yes |
+//! | returns `Err` after [`Job::retry_in`] | is retried after that delay | yes |
 //! | hangs: neither returns nor [renews](Job::renew) within the term | is retried after a backoff | yes |
 //! | returns a [`Permanent`] error | is buried (dead-lettered) | yes |
 //! | [gives the job back](Job::give_back) | goes back to the queue | no |

@@ -36,12 +36,16 @@ impl Tally {
 type Handled = Result<Result<(), Examined>, String>;
 
 /// Returns how to end the claim of a handler that has returned or panicked, and how that counts if it succeeds.
-pub(super) fn decide<T, K>(job: &Job<T, K>, handled: Handled, delay: Duration) -> (Ending, Tally) {
+pub(super) fn decide<T, K>(
+    job: &Job<T, K>,
+    handled: Handled,
+    backoff: Duration,
+) -> (Ending, Tally) {
     let claim = job.claim();
-    let Choices { is_permanent, gives_back, on_finish } = claim.take_choices();
+    let Choices { is_permanent, gives_back, retry_delay, on_finish } = claim.take_choices();
     let (is_over, is_revoked) = (claim.check().is_err(), claim.is_revoked());
     let returned = (Ending::With(Outcome::Return), Tally::Returned);
-    let fail = |error: String, is_permanent| {
+    let fail = |error: String, is_permanent, delay| {
         let tally = Tally::Failed(error.clone());
         let outcome =
             if is_permanent { Outcome::Bury { error } } else { Outcome::Retry { delay, error } };
@@ -50,7 +54,7 @@ pub(super) fn decide<T, K>(job: &Job<T, K>, handled: Handled, delay: Duration) -
     let decision = match handled {
         // The grace has ended, so no other outcome can be recorded.
         _ if is_revoked && is_over => returned,
-        Err(panic) => fail(format!("the handler panicked: {panic}"), is_permanent),
+        Err(panic) => fail(format!("the handler panicked: {panic}"), is_permanent, backoff),
         Ok(_) if gives_back && job.is_stopping() => returned,
         Ok(_) if gives_back => (Ending::Requeue, Tally::Returned),
         Ok(Ok(())) if on_finish.is_empty() => (Ending::With(Outcome::Finish), Tally::Finished),
@@ -58,9 +62,9 @@ pub(super) fn decide<T, K>(job: &Job<T, K>, handled: Handled, delay: Duration) -
             let publish = || on_finish.into_iter().for_each(|publish| publish());
             return (Ending::Publishing(Box::new(publish)), Tally::Finished);
         }
-        Ok(Err((error, is_marked))) if is_permanent || is_marked => fail(error, true),
+        Ok(Err((error, is_marked))) if is_permanent || is_marked => fail(error, true, backoff),
         Ok(Err(_)) if is_revoked => returned,
-        Ok(Err((error, _))) => fail(error, false),
+        Ok(Err((error, _))) => fail(error, false, retry_delay.unwrap_or(backoff)),
     };
     panics::catch(|| drop(on_finish));
     decision

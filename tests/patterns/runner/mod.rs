@@ -6,6 +6,7 @@ mod faults;
 mod first_term;
 mod growth;
 mod handlers;
+mod retry_in;
 mod simulation;
 mod sweeper;
 mod tasks;

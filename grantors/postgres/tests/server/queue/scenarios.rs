@@ -309,3 +309,52 @@ fn a_slow_attempt_and_its_retry_publish_one_result() {
     assert_eq!(running.unwrap().wait().unwrap().finished, 1);
     assert!(matches!(published.iter().collect::<Vec<_>>()[..], [2..=1_000]));
 }
+
+#[tokio::test]
+async fn a_handler_chooses_its_delay_on_tasks_and_on_threads() {
+    fn handle(job: Job<u32>) -> Result<(), &'static str> {
+        Err(match job.item() {
+            1 => job.retry_in(Duration::MAX, "never"),
+            2 => job.retry_in(NOW, "at once"),
+            3 => job.retry_in(SHORT * 5, "soon"),
+            _ => job.retry_in(NOW, job.permanent("gone")),
+        })
+    }
+    for on_threads in [false, true] {
+        let (jobs, options) = open(3);
+        push(&jobs, options, 1..=4);
+        let start = Instant::now();
+        let runner = jobs.runner("ann", LONG).backoff(LONG * 100..=LONG * 100).on_failure(|_| ());
+        let running = if on_threads {
+            runner.spawn_threads(handle)
+        } else {
+            runner.spawn_tasks(tokio::spawn, |job| std::future::ready(handle(job)))
+        };
+        eventually("three jobs are buried", async || query(jobs.stats()).buried == 3).await;
+        assert!(start.elapsed() >= SHORT * 10);
+
+        // The endless delay is now the only one, and the idle worker must still get new jobs.
+        push(&jobs, options, [5]);
+        eventually("the new job is buried", async || query(jobs.stats()).buried == 4).await;
+        let summary = running.unwrap().shutdown(LONG).await.unwrap();
+        assert_eq!((summary.failed, summary.unconfirmed), (9, 0));
+
+        let mut buried = query(jobs.buried());
+        buried.sort_by_key(|dead| dead.key.clone());
+        assert_eq!(Vec::from_iter(buried.iter().map(|dead| dead.attempts)), [3, 3, 1, 1]);
+        assert_eq!(query(jobs.stats()).delayed, 1);
+        reply(jobs.push_with("1", 6, options.rerun())).unwrap();
+        assert_eq!(drain(&jobs), [6]);
+    }
+}
+
+#[test]
+fn a_failed_attempt_that_a_rerun_replaces_counts_as_a_retry() {
+    let (jobs, options) = open(5);
+    push(&jobs, options, [1]);
+    let job = jobs.worker("ann", LONG).next().wait().unwrap();
+    reply(jobs.push_with("1", 2, options.rerun())).unwrap();
+    reply(job.retry_in(LONG, "failed")).unwrap();
+    assert_eq!(drain(&jobs), [2]);
+    assert_eq!(query(jobs.metrics()).retries, 1);
+}

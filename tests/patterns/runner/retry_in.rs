@@ -1,0 +1,142 @@
+//! A handler chooses the delay of its retry.
+
+use std::future::ready;
+use std::time::Duration;
+
+use leasehold::claims::PushOptions;
+use leasehold::runner::{Permanent, Running};
+
+use super::{Executor, Job, Work, fail, hang};
+use crate::patterns::claims::Queue;
+use crate::support::hazards::eventually;
+use crate::support::keys::planned_panic;
+use crate::support::{LIMIT, TERM, TICK, Task};
+
+/// The longest first delay of the default backoff.
+const FIRST_BACKOFF: Duration = Duration::from_millis(1_500);
+/// Beyond the limit of the default backoff.
+const DAY: Duration = Duration::from_secs(86_400);
+
+type Handler = fn(Job) -> Work;
+
+/// A runner on tasks, with the default settings.
+struct Service {
+    queue: Queue,
+    executor: Executor,
+    _running: Running,
+}
+
+impl Service {
+    fn new(jobs: u64, handler: impl Fn(Job) -> Work + Send + Sync + 'static) -> Self {
+        let queue = Queue::with(jobs);
+        let executor = Executor::new(0);
+        let runner = queue.jobs.runner("ann", TERM).on_failure(|_| ());
+        let running = runner.spawn_tasks(executor.spawner(), handler).unwrap();
+        let mut service = Self { queue, executor, _running: running };
+        service.after(Duration::ZERO);
+        service
+    }
+
+    /// Lets time pass, and returns the totals of finished jobs, retries and dead letters.
+    fn after(&mut self, time: Duration) -> [u64; 3] {
+        self.queue.world.jump(time);
+        self.executor.settle();
+        while self.executor.tasks.iter().any(Task::is_woken) {
+            self.executor.settle();
+        }
+        let metrics = self.queue.jobs.metrics();
+        [metrics.finished, metrics.retries, metrics.dead_letters]
+    }
+}
+
+fn retry_in(job: &Job, delay: Duration) -> Work {
+    Box::pin(ready(Err(job.retry_in(delay, "rate limited".into()))))
+}
+
+#[test]
+fn each_attempt_counts_and_comes_exactly_after_the_delay() {
+    const JOBS: u64 = 2_000;
+    for delay in [TICK, DAY] {
+        let mut service = Service::new(JOBS, move |job| retry_in(&job, delay));
+        for attempts in 1..5 {
+            assert_eq!(service.after(delay - TICK), [0, attempts * JOBS, 0]);
+            let [_, retries, buried] = service.after(TICK);
+            assert_eq!(retries + buried, (attempts + 1) * JOBS);
+        }
+        assert_eq!(service.after(delay), [0, 4 * JOBS, JOBS]);
+        let dead = &service.queue.jobs.buried()[0];
+        assert_eq!((dead.attempts, dead.last_error.as_deref()), (5, Some("rate limited")));
+    }
+}
+
+#[test]
+fn the_last_call_counts_and_only_for_its_attempt() {
+    let mut service = Service::new(1, |job| {
+        if job.attempt() > 1 {
+            return fail(job);
+        }
+        _ = job.retry_in(TICK, "discarded");
+        retry_in(&job, DAY)
+    });
+    assert_eq!(service.after(DAY - TICK), [0, 1, 0]);
+    assert_eq!(service.after(TICK), [0, 2, 0]);
+    // The backoff has doubled meanwhile.
+    assert_eq!(service.after(FIRST_BACKOFF), [0, 2, 0]);
+    assert_eq!(service.after(FIRST_BACKOFF), [0, 3, 0]);
+}
+
+#[test]
+fn only_a_plain_error_uses_the_delay() {
+    let give_back: Handler = |job| {
+        job.give_back();
+        fail(job)
+    };
+    let cases: [(&str, Handler, [u64; 3]); 7] = [
+        ("succeeds", |_| Box::pin(ready(Ok(()))), [1, 0, 0]),
+        ("wraps", |_| Box::pin(ready(Err(Permanent::new("gone").into()))), [0, 0, 1]),
+        ("marks", |job| Box::pin(ready(Err(job.permanent("gone".into())))), [0, 0, 1]),
+        ("panics", |_| planned_panic(), [1, 1, 0]),
+        ("hangs", hang, [1, 1, 0]),
+        ("gives back", give_back, [0, 0, 0]),
+        ("fails", fail, [0, 1, 0]),
+    ];
+    for (name, rest, expected) in cases {
+        let mut service = Service::new(1, move |job| {
+            if job.attempt() > 1 {
+                return Box::pin(ready(Ok(())));
+            }
+            _ = job.retry_in(DAY, "discarded");
+            rest(job)
+        });
+        service.after(LIMIT);
+        assert_eq!(service.after(FIRST_BACKOFF), expected, "a handler that {name}");
+    }
+}
+
+#[test]
+fn extreme_delays_lose_no_job() {
+    let mut service = Service::new(2, |job| match job.item() {
+        1 => retry_in(&job, Duration::ZERO),
+        _ => retry_in(&job, Duration::MAX),
+    });
+    assert_eq!(service.after(Duration::ZERO), [0, 5, 1]);
+    assert_eq!(service.after(1_000 * DAY), [0, 5, 1]);
+    assert_eq!(service.queue.jobs.stats().delayed, 1);
+
+    service.queue.jobs.push_with(2, 1, PushOptions::new().rerun()).unwrap();
+    assert_eq!(service.after(Duration::ZERO), [0, 9, 2]);
+}
+
+#[test]
+fn a_thread_chooses_its_delay() {
+    let queue = Queue::with(1);
+    let runner = queue.jobs.runner("ann", TERM).on_failure(|_| ());
+    let running = runner.spawn_threads(|job: Job| Err(job.retry_in(DAY, "rate limited")));
+    eventually("the attempt fails", || queue.jobs.metrics().retries == 1);
+    assert_eq!(running.unwrap().shutdown(TERM).wait().unwrap().failed, 1);
+
+    queue.world.jump(DAY - TICK);
+    assert_eq!(queue.jobs.stats().ready, 0);
+    queue.world.jump(TICK);
+    assert_eq!(queue.jobs.stats().ready, 1);
+}
