@@ -97,6 +97,9 @@ impl Reporter {
     }
 
     /// Publishes the metrics of a thread pool, with this reporter's name as the label `pool`.
+    ///
+    /// Use one reporter for each pool. A shared one mistakes the lower counts of another pool for a restart, and so counts
+    /// the same closures again on each scrape.
     pub fn report_pool(&mut self, metrics: &PoolMetrics) {
         self.report_by_state("pool", &metrics.figures());
     }
