@@ -64,12 +64,16 @@ impl PushOptions {
         self
     }
 
-    /// Replaces an item with the same key instead of failing with [`Exists`](super::PushError::Exists), so that a run
-    /// which starts after this push sees this item or a newer one.
+    /// Replaces an item with the same key instead of failing with [`Exists`](super::PushError::Exists), so that at least
+    /// one run after this push sees this item or a newer one. An item that is already reserved for a worker can still run first.
     ///
     /// If the key is claimed, the replacement happens when the claim ends, whether it succeeds or fails: the key runs
     /// once more, with the last item pushed. Otherwise it happens now. The new item has its own options and all its
     /// attempts. It keeps the place of a ready item if it has the same priority and no delay.
+    ///
+    /// With a [delay](Self::delay), it gives up that place, so a key that is rerun again and again may never run. A handler
+    /// that reruns its own key erases any rerun that was pushed during its run. See
+    /// [periodic jobs](crate::docs::claims#periodic-jobs).
     ///
     /// # Example
     ///

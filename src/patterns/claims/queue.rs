@@ -347,7 +347,8 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     }
 
     /// Removes an item that is ready, delayed or buried, and returns it. Returns `None` if there is none, or if it is
-    /// claimed.
+    /// claimed. A claimed key also keeps its pending [rerun](super::PushOptions::rerun), so this cannot reliably stop a
+    /// [periodic job](crate::docs::claims#periodic-jobs).
     ///
     /// # Example
     ///

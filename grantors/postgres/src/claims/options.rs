@@ -75,7 +75,7 @@ impl PushOptions {
     /// If the push sees the key claimed, this item replaces the running one after that claim ends. A ready, delayed or
     /// buried item is replaced when the push commits, and a ready one keeps its place unless the priority or a delay
     /// moves it. An item that another transaction has locked is replaced after that transaction ends. The latest item wins,
-    /// and starts with no failed attempts.
+    /// and starts with no failed attempts. So a handler that reruns its own key erases any rerun that was pushed during its run.
     ///
     /// The old item can still be delivered if its claim or lock ends while another `rerun`, `remove` or `unbury` of the key
     /// is uncommitted, or if over 1,000 claims with reruns end at once. The latest item still runs afterwards.
