@@ -5,6 +5,7 @@ pub(crate) mod deadlines;
 pub(crate) mod id_map;
 pub(crate) mod key_index;
 pub(crate) mod positions;
+pub(crate) mod short_list;
 pub(crate) mod shrink;
 pub(crate) mod slots;
 pub(crate) mod sort;

@@ -317,7 +317,12 @@ pub(super) struct Loan<'a, K, V> {
 impl<K, V> Loan<'_, K, V> {
     /// Returns whether the slot was evicted.
     pub(super) fn is_cancelled(&self) -> bool {
-        self.ticket.is_none_or(|it| self.stripe.lock().slots.find(self.hash, lent_to(it)).is_none())
+        let Some(ticket) = self.ticket else { return true };
+        let is_lent = lent_to(ticket);
+        let mut locked = self.stripe.lock();
+        let first_seen = self.at.and_then(|at| locked.slots.get_mut(at));
+        !first_seen.is_some_and(|slot| is_lent(slot))
+            && locked.slots.find(self.hash, is_lent).is_none()
     }
 
     /// Returns the value to its slot. Returns `false`, and keeps the value, if the slot was evicted.

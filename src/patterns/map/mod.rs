@@ -17,6 +17,7 @@ use std::collections::HashSet;
 pub use self::error::{ReadError, UpdateError};
 use self::loan::{Busy, Loan, Patience, Place, Stripe};
 use super::striped::Striped;
+use crate::collections::short_list::ShortList;
 use crate::key::Key;
 use crate::key::hasher::DefaultHashBuilder;
 use crate::leases::{AcquireError, Holder, Lease, Leases};
@@ -178,10 +179,11 @@ impl<K: Key, V> LeasedMap<K, V> {
         leases: [&Lease<K>; N],
         change: impl FnOnce([&mut Option<V>; N]) -> R,
     ) -> Result<R, UpdateError> {
-        self.update_all(leases, |values| {
-            let mut values = values.iter_mut();
-            change(core::array::from_fn(|_| &mut **values.next().expect("one for each lease")))
-        })
+        let mut loans = self.begin_update(&leases)?;
+        let mut values = loans.iter_mut().map(|loan| &mut loan.value);
+        let result = change(core::array::from_fn(|_| values.next().expect("one for each lease")));
+        commit(&mut loans, &leases)?;
+        Ok(result)
     }
 
     /// Updates any number of keys atomically. `change` gets their values in the order of the leases.
@@ -217,22 +219,10 @@ impl<K: Key, V> LeasedMap<K, V> {
         leases: impl IntoIterator<Item = &'a Lease<K>>,
         change: impl FnOnce(&mut [&mut Option<V>]) -> R,
     ) -> Result<R, UpdateError> {
-        let leases = Vec::from_iter(leases);
-        let mut keys =
-            HashSet::with_capacity_and_hasher(leases.len(), DefaultHashBuilder::default());
-        if let Some(lease) = leases.iter().find(|lease| !keys.insert(lease.key())) {
-            return Err(lost_or(lease, UpdateError::DuplicateKey));
-        }
-        let mut loans = self.borrow_all(&leases)?;
-        leases.iter().try_for_each(|lease| lease.check().map(drop))?;
-
-        loans.iter_mut().for_each(|loan| loan.is_poisoned = true);
+        let leases = ShortList::from_iter(leases);
+        let mut loans = self.begin_update(&leases)?;
         let result = change(&mut Vec::from_iter(loans.iter_mut().map(|loan| &mut loan.value)));
-        if let Some(at) = loans.iter().position(Loan::is_cancelled) {
-            return Err(lost_or(leases[at], UpdateError::Reset));
-        }
-        // A reset from here on counts as one that came just after the update.
-        loans.iter_mut().for_each(|loan| loan.is_poisoned = false);
+        commit(&mut loans, &leases)?;
         Ok(result)
     }
 
@@ -429,6 +419,24 @@ impl<K: Key, V> LeasedMap<K, V> {
         loan.map_err(|_| lost_or(lease, UpdateError::Hung))
     }
 
+    /// Borrows the values of an update of several keys, and checks its leases. The values are poisoned until [`commit`].
+    fn begin_update<'a>(
+        &'a self,
+        leases: &[&'a Lease<K>],
+    ) -> Result<Vec<Loan<'a, K, V>>, UpdateError> {
+        let hashes = ShortList::from_iter(leases.iter().map(|it| self.stripes.hash(it.key())));
+        if let Some(at) = first_repeated(leases, &hashes) {
+            return Err(lost_or(leases[at], UpdateError::DuplicateKey));
+        }
+        if !leases.iter().all(|lease| self.leases.has_plain_lease(lease)) {
+            return Err(UpdateError::ForeignLease);
+        }
+        let mut loans = self.borrow_all(leases, &hashes)?;
+        leases.iter().try_for_each(|lease| lease.check().map(drop))?;
+        loans.iter_mut().for_each(|loan| loan.is_poisoned = true);
+        Ok(loans)
+    }
+
     /// Borrows the values of distinct keys. The caller checks the leases afterwards.
     ///
     /// If one value is busy, this returns the others before it waits. So a slow closure delays no other key, and two
@@ -437,18 +445,18 @@ impl<K: Key, V> LeasedMap<K, V> {
     fn borrow_all<'a>(
         &'a self,
         leases: &[&'a Lease<K>],
+        hashes: &[u64],
     ) -> Result<Vec<Loan<'a, K, V>>, UpdateError> {
-        let places = leases.iter().map(|lease| self.place_of(lease));
-        let places = places.collect::<Result<Vec<_>, _>>()?;
+        let place = |at: usize| self.place_with(hashes[at], leases[at].key());
         // Boxed, to keep copies of a large value off the stack.
         let mut awaited: Option<(usize, Box<Loan<'a, K, V>>)> = None;
         let mut limit = Duration::ZERO;
         loop {
             let mut loans = Vec::with_capacity(leases.len());
-            for (at, (place, lease)) in places.iter().zip(leases).enumerate() {
+            for (at, lease) in leases.iter().enumerate() {
                 let taken = match awaited.take_if(|(position, _)| *position == at) {
                     Some((_, loan)) => Ok(*loan),
-                    None => place.take_or_reserve(Patience::GiveUp(limit)),
+                    None => place(at).take_or_reserve(Patience::GiveUp(limit)),
                 };
                 let Ok(loan) = taken else { break };
                 check_poison(&loan, lease)?;
@@ -460,7 +468,7 @@ impl<K: Key, V> LeasedMap<K, V> {
             }
             drop((loans, awaited));
             leases.iter().try_for_each(|lease| lease.check().map(drop))?;
-            awaited = Some((busy, self.wait_for(&places[busy], leases[busy]).map(Box::new)?));
+            awaited = Some((busy, self.wait_for(&place(busy), leases[busy]).map(Box::new)?));
             limit = limit.saturating_mul(2).max(Duration::from_millis(1));
         }
     }
@@ -475,7 +483,11 @@ impl<K: Key, V> LeasedMap<K, V> {
 
     #[inline]
     fn place<'a, Q: Hash + ?Sized>(&'a self, key: &'a Q) -> Place<'a, K, V, Q> {
-        let hash = self.stripes.hash(key);
+        self.place_with(self.stripes.hash(key), key)
+    }
+
+    #[inline]
+    fn place_with<'a, Q: ?Sized>(&'a self, hash: u64, key: &'a Q) -> Place<'a, K, V, Q> {
         Place { stripe: self.stripes.get(hash), hash, key }
     }
 }
@@ -492,6 +504,33 @@ fn apply<K: Key, V, R>(
     let result = change(&mut loan.value);
     loan.is_poisoned = false;
     if loan.give_back() { Ok(result) } else { Err(lost_or(lease, UpdateError::Reset)) }
+}
+
+/// Returns the position of the first lease whose key an earlier one has too.
+fn first_repeated<K: Key>(leases: &[&Lease<K>], hashes: &[u64]) -> Option<usize> {
+    /// Up to so many keys, comparing all pairs is faster than a set.
+    const PAIRWISE_MAX: usize = 16;
+
+    if leases.len() <= PAIRWISE_MAX {
+        let are_equal =
+            |a: usize, b: usize| hashes[a] == hashes[b] && leases[a].key() == leases[b].key();
+        return (1..leases.len()).find(|&at| (0..at).any(|earlier| are_equal(earlier, at)));
+    }
+    let mut keys = HashSet::with_capacity_and_hasher(leases.len(), DefaultHashBuilder::default());
+    leases.iter().position(|lease| !keys.insert(lease.key()))
+}
+
+/// Ends an update of several keys. If one of them was reset meanwhile, the others stay poisoned.
+fn commit<K: Key, V>(
+    loans: &mut [Loan<'_, K, V>],
+    leases: &[&Lease<K>],
+) -> Result<(), UpdateError> {
+    if let Some(at) = loans.iter().position(Loan::is_cancelled) {
+        return Err(lost_or(leases[at], UpdateError::Reset));
+    }
+    // A reset from here on counts as one that came just after the update.
+    loans.iter_mut().for_each(|loan| loan.is_poisoned = false);
+    Ok(())
 }
 
 #[inline]
