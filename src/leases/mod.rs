@@ -24,7 +24,7 @@ mod state;
 mod table;
 mod unwind;
 
-pub(crate) use api::acquire_all::yield_once;
+pub(crate) use api::composite::yield_once;
 pub(crate) use api::keyed_lock::LockLease;
 pub(crate) use common::shutdown::{Listener, Phase};
 pub(crate) use fast_path::acquire::STOPPED_AT;

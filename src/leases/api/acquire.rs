@@ -211,6 +211,25 @@ impl<K: Key> Acquire<K> {
         }
     }
 
+    /// Does the rest of a first poll that the fast path has not completed, with the limits that `configure` sets. A request
+    /// that is returned has no waker until its next poll.
+    #[inline(never)]
+    pub(super) fn resume(
+        start: Start<K>,
+        configure: impl FnOnce(Self) -> Self,
+    ) -> ControlFlow<Granted<K>, Self> {
+        let mut request = configure(Self::at(Stage::Done, Backoff::Never, false));
+        let polled = match request.dispatch(start, Caller::Poll(Waker::noop())) {
+            Dispatched::Ready(done) => Poll::Ready(done),
+            Dispatched::Queued => Poll::Pending,
+            Dispatched::MustPoll => request.poll_sent(&mut Context::from_waker(Waker::noop())),
+        };
+        match polled {
+            Poll::Ready(done) => ControlFlow::Break(done),
+            Poll::Pending => ControlFlow::Continue(request),
+        }
+    }
+
     /// Sets the timeout, counted from the first poll. Default: no limit.
     ///
     /// With zero, the request never queues. If the grant races with the timeout, the lease is returned. No runtime

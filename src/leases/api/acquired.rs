@@ -7,9 +7,10 @@
 
 use core::future::{Future, poll_fn};
 use core::mem;
-use core::pin::pin;
+use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 
+use super::composite::poll_once;
 use super::lease::Lease;
 use crate::idle::{OnWakeUp, Phase, Probing, Relay, Subject};
 use crate::key::Key;
@@ -22,7 +23,7 @@ use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::weak_waker;
 
 /// How many leases are added between two readings of the clock.
-const CLOCK_EVERY: usize = 16;
+pub(super) const CLOCK_EVERY: usize = 16;
 
 pub(in crate::leases) struct Acquired<'a, K: Key> {
     holder: &'a HolderState<K>,
@@ -52,10 +53,11 @@ struct Group<K: Key> {
 }
 
 impl<'a, K: Key> Acquired<'a, K> {
-    pub(in crate::leases) fn new(holder: &'a HolderState<K>) -> Self {
+    /// Starts with the leases so far. Only a request for fewer than [`CLOCK_EVERY`] keys may have any, as their age is unknown.
+    pub(in crate::leases) fn new(holder: &'a HolderState<K>, leases: Vec<Lease<K>>) -> Self {
         Self {
             holder,
-            leases: Vec::new(),
+            leases,
             enrolled: Vec::new(),
             renewed_at: holder.time().now(),
             has_waited: false,
@@ -91,22 +93,29 @@ impl<'a, K: Key> Acquired<'a, K> {
     }
 
     /// Waits for an event, or fails as soon as a lease is lost or revoked.
-    pub(in crate::leases) async fn during<F: Future>(
+    pub(in crate::leases) async fn during<F: Future + Unpin>(
         &mut self,
-        event: F,
+        event: &mut F,
     ) -> Result<F::Output, Lost> {
-        let mut event = pin!(event);
-        let first = event.as_mut().poll(&mut Context::from_waker(Waker::noop()));
-        if let Poll::Ready(output) = first {
+        if let Poll::Ready(output) = poll_once(event) {
             return Ok(output);
         }
+        self.wait_for(event).await
+    }
+
+    /// Like [`during`](Self::during), for an event that has just been found pending.
+    pub(in crate::leases) async fn wait_for<F: Future + Unpin>(
+        &mut self,
+        event: &mut F,
+    ) -> Result<F::Output, Lost> {
         self.has_waited = true;
         if self.leases.is_empty() {
             return Ok(event.await);
         }
         poll_fn(|cx| {
             let relay = self.enrol()?;
-            let polled = relay.lend(|waker| event.as_mut().poll(&mut Context::from_waker(waker)));
+            let polled =
+                relay.lend(|waker| Pin::new(&mut *event).poll(&mut Context::from_waker(waker)));
             if polled.is_pending() {
                 // SAFETY: `self` is borrowed mutably, so this is the relay's only wait.
                 unsafe { relay.park(cx.waker()) };

@@ -5,6 +5,7 @@ use core::mem::ManuallyDrop;
 
 use super::acquire::Acquire;
 use super::acquire_all::{AcquireAll, AcquireArray};
+use super::key_order::KeyOrder;
 use super::lease::Lease;
 use crate::id::Token;
 use crate::key::Key;
@@ -136,7 +137,7 @@ impl<K: Key> Holder<K> {
     where
         K: Ord,
     {
-        let keys = keys.into_iter().map(IntoKey::into_key).collect();
+        let keys = KeyOrder::new(keys.into_iter().map(IntoKey::into_key));
         AcquireAll::new(self.state.lane(), keys)
     }
 

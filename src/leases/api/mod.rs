@@ -4,7 +4,9 @@
 //! |---|---|
 //! | `leases`, `builder`, `tokio`, `unshared`, `for_patterns` | `Leases`, and their in-process constructors |
 //! | `holder`, `acquire` | `Holder`, and the future of one request |
-//! | `acquire_all`, `acquired`, `composite` | requests for several keys; `acquired` keeps the first ones idle while the request waits for the next |
+//! | `acquire_all`, `attempts`, `key_order` | requests for several keys: their futures, how they acquire the keys, and in which order |
+//! | `acquired` | keeps the first leases of such a request idle while it waits for the next |
+//! | `composite` | runs a request that consists of others, with one timeout |
 //! | `lease`, `keyed_lock`, `watch` | a held lease: for its worker, as the guard of a lock, and for observers |
 //! | `wait` | one call of `renew_until` |
 //! | `ended`, `revoked` | futures for the end of a lease |
@@ -12,11 +14,13 @@
 pub(super) mod acquire;
 pub(super) mod acquire_all;
 mod acquired;
+pub(super) mod attempts;
 pub(super) mod builder;
 pub(super) mod composite;
 pub(super) mod ended;
 mod for_patterns;
 pub(super) mod holder;
+mod key_order;
 pub(super) mod keyed_lock;
 pub(super) mod lease;
 pub(super) mod leases;

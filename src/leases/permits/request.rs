@@ -15,8 +15,9 @@ use crate::id::Token;
 use crate::key::Key;
 use crate::key::into_key::IntoKey;
 use crate::leases::api::acquire::Acquire;
-use crate::leases::api::acquire_all::{AcquireAll, Next};
-use crate::leases::api::composite::Composite;
+use crate::leases::api::acquire_all::AcquireAll;
+use crate::leases::api::attempts::{Asked, Next};
+use crate::leases::api::composite::{Composite, poll_once};
 use crate::leases::api::holder::Holder;
 use crate::leases::api::keyed_lock::LockLease;
 use crate::leases::api::lease::Lease;
@@ -127,7 +128,7 @@ impl<K: Key> Holder<K> {
     where
         K: Ord,
     {
-        self.acquire_all(keys).with_requests(next_exclusive)
+        self.acquire_all(keys).with_requests(ask_exclusive)
     }
 }
 
@@ -144,15 +145,19 @@ impl<K: Key> Holder<K> {
     }
 }
 
-fn next_exclusive<K: Key>(
+/// Asks for one key of `exclusive_all`.
+fn ask_exclusive<K: Key>(
     holder: &HolderState<K>,
     key: K,
     limit: Option<Duration>,
     max_waiters: MaxWaiters,
-) -> Next<K> {
-    let mut request = PendingPermit::new(holder, key, Role::Exclusive);
-    request.limits = Limits { timeout: limit, max_waiters, queues: true };
-    Box::pin(AcquireExclusive(request))
+) -> Asked<K> {
+    let mut request = AcquireExclusive(PendingPermit::new(holder, key, Role::Exclusive));
+    request.0.limits = Limits { timeout: limit, max_waiters, queues: true };
+    match poll_once(&mut request) {
+        Poll::Ready(granted) => ControlFlow::Break(granted),
+        Poll::Pending => ControlFlow::Continue(Next::Other(Box::pin(request))),
+    }
 }
 
 /// Creates the permit holder, and the backend if this is its first use.

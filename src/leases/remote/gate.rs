@@ -24,7 +24,7 @@ use crate::grantor::Pool;
 use crate::id::Token;
 use crate::key::Key;
 use crate::leases::api::acquire::Acquire;
-use crate::leases::api::acquire_all::{send, yield_once};
+use crate::leases::api::composite::{send, yield_once};
 use crate::leases::api::lease::Lease;
 use crate::leases::common::error::{AcquireError, Cause, Lost};
 use crate::leases::common::role::{MAX_REMOTE_HOLDERS, READER_MARK, Role};

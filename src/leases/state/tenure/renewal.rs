@@ -159,6 +159,21 @@ impl<K: Key> Tenure<K> {
         self.renew_slow()
     }
 
+    /// Returns `true` only if [`renew`](Self::renew) would succeed and change nothing. Leases in the index share the
+    /// caller's reading of the clock.
+    #[inline]
+    pub(in crate::leases) fn is_fresh_at(&self, now: u64) -> bool {
+        let state = self.state();
+        if !state.is_renewed_by_worker() {
+            return false;
+        }
+        let enough = self.holder.terms.enough;
+        if let Some(lease) = self.indexed_in(state) {
+            return lease.deadline.load().if_renewable(now).is_some_and(|left| left >= enough);
+        }
+        self.granted_in(state).is_some_and(|lease| self.holder.keeper().peek(lease).lasts(enough))
+    }
+
     /// Renews a lease in the index, with at most one CAS.
     ///
     /// Returns `false` to leave a rare case to [`renew_slow`](Self::renew_slow): a loss, a revocation or a race.

@@ -1,0 +1,216 @@
+//! How a request for several leases gets them: in an order that is the same for all holders, so without deadlock.
+//!
+//! 1. [`Plan::start`] acquires a few keys of this process while they are free. Most requests end here, without a future.
+//! 2. [`Plan::attempt`] continues from there, and [keeps](Acquired) the earlier leases while it waits for the next.
+//! 3. The loop in [`Plan::into_rest`] renews them all. If one was lost, it releases the others and makes another attempt.
+
+use core::future::Future;
+use core::mem;
+use core::ops::ControlFlow::{self, Break, Continue};
+use core::pin::Pin;
+use core::task::{Context, Poll};
+use core::time::Duration;
+
+use super::acquire::Acquire;
+use super::acquired::{Acquired, CLOCK_EVERY};
+use super::composite::{Composite, yield_once};
+use super::key_order::KeyOrder;
+use super::lease::Lease;
+use crate::key::Key;
+use crate::leases::common::error::{AcquireError, Lost};
+use crate::leases::fast_path::acquire;
+use crate::leases::state::HolderState;
+use crate::sync::std_arc::Arc;
+use crate::table::waiting::queues::MaxWaiters;
+
+/// A request without a timeout fails after so many consecutive attempts that lost a lease without ever waiting.
+const OVERRUNS_MAX: u32 = 16;
+
+pub(super) type Granted<K> = Result<Vec<Lease<K>>, AcquireError>;
+
+/// A request for one key after its first poll: its result, or else the request.
+pub(in crate::leases) type Asked<K> = ControlFlow<Result<Lease<K>, AcquireError>, Next<K>>;
+
+/// Asks for another kind of lease than the plain one, given the timeout.
+pub(super) type Ask<K> = fn(&HolderState<K>, K, Option<Duration>, MaxWaiters) -> Asked<K>;
+
+/// The request for the next key. It is queued or sent, and gets its waker with the next poll.
+pub(in crate::leases) enum Next<K: Key> {
+    Plain(Acquire<K>),
+    Other(Pin<Box<dyn Future<Output = Result<Lease<K>, AcquireError>> + Send>>),
+}
+
+impl<K: Key> Future for Next<K> {
+    type Output = Result<Lease<K>, AcquireError>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        match self.get_mut() {
+            Self::Plain(request) => request.poll_sent(cx),
+            Self::Other(request) => request.as_mut().poll(cx),
+        }
+    }
+}
+
+/// Which leases a request wants, and how it waits for them.
+pub(super) struct Plan<K: Key> {
+    pub(super) keys: KeyOrder<K>,
+    pub(super) limit: Option<Duration>,
+    pub(super) max_waiters: MaxWaiters,
+    /// `None` for plain leases.
+    pub(super) ask_other: Option<Ask<K>>,
+}
+
+impl<K: Key> Plan<K> {
+    /// Begins the first attempt. Returns the result, or else the rest of the request, which the caller polls at once.
+    #[inline]
+    pub(super) fn start(
+        self,
+        holder: &Arc<HolderState<K>>,
+    ) -> ControlFlow<Granted<K>, Composite<Vec<Lease<K>>>> {
+        let mut leases = Vec::with_capacity(self.keys.len());
+        // Remote keys are requested in windows, and many keys need renewals on the way.
+        if holder.leases.remote().is_some() || self.keys.len() >= CLOCK_EVERY {
+            return Continue(self.into_rest(holder, leases, None));
+        }
+        while let Some(key) = self.keys.get(leases.len()) {
+            match self.ask(holder, key) {
+                Break(Ok(lease)) => leases.push(lease),
+                Break(Err(error)) => return Break(Err(error)),
+                Continue(next) => return Continue(self.into_rest(holder, leases, Some(next))),
+            }
+        }
+        // The thread may have paused since a grant, or a lease may have been revoked.
+        let now = holder.time().now();
+        if !leases.iter().all(|lease| lease.tenure().is_fresh_at(now)) {
+            return Continue(self.into_rest(holder, leases, None));
+        }
+        self.keys.restore(&mut leases);
+        // Drop the keys first: if one panics, a value that is being returned would leak.
+        drop(self);
+        Break(Ok(leases))
+    }
+
+    /// Returns a request that makes attempts until one ends without losing a lease. The first continues from `leases`
+    /// and `next`.
+    #[inline(never)]
+    fn into_rest(
+        self,
+        holder: &Arc<HolderState<K>>,
+        mut leases: Vec<Lease<K>>,
+        mut next: Option<Next<K>>,
+    ) -> Composite<Vec<Lease<K>>> {
+        let holder = holder.clone();
+        // An `async fn` would store its arguments twice, and a future of over 1 KiB is slower to allocate.
+        Composite::new(async move {
+            let mut overruns = 0;
+            while self.limit.is_some() || overruns < OVERRUNS_MAX {
+                let mut acquired = Acquired::new(&holder, mem::take(&mut leases));
+                if let Ok(granted) = self.attempt(&holder, &mut acquired, &mut next).await {
+                    let mut all = granted?;
+                    self.keys.restore(&mut all);
+                    // Last, so that the terms start now.
+                    if renew_in_time(&holder, &mut all) {
+                        // As in `start`.
+                        drop(self);
+                        return Ok(all);
+                    }
+                }
+                if self.limit == Some(Duration::ZERO) {
+                    return Err(AcquireError::TimedOut);
+                }
+                overruns = if acquired.has_waited() { 0 } else { overruns + 1 };
+                drop(acquired);
+                // Lets the timeout and other tasks run.
+                yield_once().await;
+            }
+            let count = self.keys.len();
+            let reason =
+                format!("the holder's term is too short to acquire {count} leases at once");
+            Err(AcquireError::Failed(reason.into()))
+        })
+    }
+
+    /// Acquires the remaining keys in order. Fails with `Lost` if an earlier lease ends meanwhile.
+    ///
+    /// To save round trips, remote requests go out in windows that double while the keys are free. Requests in a window do
+    /// not queue, and those after a held key are dropped. So nothing is held out of order during a wait, which could deadlock.
+    async fn attempt(
+        &self,
+        holder: &Arc<HolderState<K>>,
+        acquired: &mut Acquired<'_, K>,
+        next: &mut Option<Next<K>>,
+    ) -> Result<Granted<K>, Lost> {
+        let window_max = if self.ask_other.is_none() { holder.backend().window() } else { 1 };
+        let mut streak_start = 0;
+        while let Some(key) = self.keys.get(acquired.len()) {
+            let done = acquired.len();
+            let window = (done - streak_start).min(window_max).min(self.keys.len() - done);
+            if window <= 1 {
+                // Only keys of this process come with `next`, and they have no window.
+                let granted = match next.take().map_or_else(|| self.ask(holder, key), Continue) {
+                    Break(granted) => granted,
+                    Continue(ref mut request) => acquired.wait_for(request).await?,
+                };
+                match granted {
+                    Ok(lease) => acquired.push(lease)?,
+                    Err(error) => return Ok(Err(error)),
+                }
+                continue;
+            }
+            let mut sent = Vec::with_capacity(window);
+            for key in self.keys.range(done..done + window) {
+                sent.push(self.ask_plain(holder, key, Acquire::if_free));
+            }
+            for asked in sent {
+                let granted = match asked {
+                    Break(granted) => granted,
+                    Continue(mut request) => acquired.during(&mut request).await?,
+                };
+                let Ok(lease) = granted else {
+                    // The key is busy, or the request failed. Reset the window to one, so that the next round asks for this
+                    // key alone, and then queues for it or returns the error.
+                    streak_start = acquired.len();
+                    break;
+                };
+                acquired.push(lease)?;
+            }
+        }
+        Ok(Ok(acquired.take()))
+    }
+
+    /// Asks for one key, and queues for it if it is held.
+    #[inline]
+    fn ask(&self, holder: &Arc<HolderState<K>>, key: &K) -> Asked<K> {
+        // Any other timeout is for all keys together.
+        let limit = || self.limit.filter(Duration::is_zero);
+        match self.ask_other {
+            Some(ask) => ask(holder, key.clone(), limit(), self.max_waiters),
+            None => {
+                self.ask_plain(holder, key, |it| limit().into_iter().fold(it, Acquire::timeout))
+            }
+        }
+    }
+
+    /// Asks for a plain lease. `configure` sets what the request does if the key is held.
+    #[inline]
+    fn ask_plain(
+        &self,
+        holder: &Arc<HolderState<K>>,
+        key: &K,
+        configure: impl FnOnce(Acquire<K>) -> Acquire<K>,
+    ) -> Asked<K> {
+        match acquire::start::<K, false>(holder.clone(), key.clone()) {
+            Ok(held) => Break(Ok(Lease::new(held))),
+            Err(start) => Acquire::resume(start, |it| configure(it.bounded(self.max_waiters)))
+                .map_continue(Next::Plain),
+        }
+    }
+}
+
+/// Renews the leases. Returns `false` if one is lost, or if this was so slow that the first ones are about to expire.
+fn renew_in_time<K: Key>(holder: &HolderState<K>, leases: &mut [Lease<K>]) -> bool {
+    let clock = holder.time();
+    let too_late = clock.now().saturating_add(2 * holder.terms.third);
+    leases.iter_mut().all(|lease| lease.renew().is_ok())
+        && (clock.now() < too_late || leases.is_empty())
+}
