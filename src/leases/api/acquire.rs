@@ -104,7 +104,7 @@ enum Stage<K: Key> {
     Done,
 }
 
-const POLLED_AGAIN: &str = "a request was polled after it was ready";
+pub(super) const POLLED_AGAIN: &str = "a request was polled after it was ready";
 
 impl<K: Key> Stage<K> {
     /// Leaves `Unsent`, for an attempt. Any other stage stays.

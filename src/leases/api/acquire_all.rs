@@ -7,6 +7,7 @@ use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
 
+use super::acquire::POLLED_AGAIN;
 use super::attempts::{Ask, Granted, Plan};
 use super::composite::{Composite, deadline_after};
 use super::key_order::KeyOrder;
@@ -36,13 +37,21 @@ pub struct AcquireAll<K: Key = String> {
     holder: Arc<HolderState<K>>,
     /// Its keys move out when the request is sent.
     plan: Plan<K>,
-    sent: Option<Composite<Vec<Lease<K>>>>,
+    stage: Stage<K>,
+}
+
+enum Stage<K: Key> {
+    Unsent,
+    /// The start has left this much to do.
+    Sent(Composite<Vec<Lease<K>>>),
+    /// The start has returned the result, or has panicked.
+    Done,
 }
 
 impl<K: Key> AcquireAll<K> {
     pub(super) fn new(holder: Arc<HolderState<K>>, keys: KeyOrder<K>) -> Self {
         let plan = Plan { keys, limit: None, max_waiters: MaxWaiters::UNBOUNDED, ask_other: None };
-        Self { holder, plan, sent: None }
+        Self { holder, plan, stage: Stage::Unsent }
     }
 
     pub(in crate::leases) fn with_requests(mut self, ask: Ask<K>) -> Self {
@@ -86,13 +95,22 @@ impl<K: Key> AcquireAll<K> {
     ///
     /// Fails like [`Acquire::wait`], and with [`Failed`](AcquireError::Failed) if the term is too short to renew this
     /// many leases. After an error, none of the leases is held.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the request was already polled to completion.
     pub fn wait(self) -> Granted<K> {
         // First, as the time for the free keys counts too.
         let until = deadline_after(self.plan.limit);
-        match self.sent.map_or_else(|| self.plan.start(&self.holder), Continue) {
-            Break(done) => done,
-            Continue(mut rest) => rest.wait_until(until),
-        }
+        let mut rest = match self.stage {
+            Stage::Unsent => match self.plan.start(&self.holder) {
+                Break(done) => return done,
+                Continue(rest) => Composite::from_boxed(rest),
+            },
+            Stage::Sent(rest) => rest,
+            Stage::Done => panic!("{POLLED_AGAIN}"),
+        };
+        rest.wait_until(until)
     }
 }
 
@@ -165,18 +183,17 @@ impl<K: Key> Future for AcquireAll<K> {
     type Output = Granted<K>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Granted<K>> {
-        let Self { holder, plan, sent } = self.get_mut();
-        let is_first_poll = sent.is_none();
-        // It stays completed if the start returns the result, or panics.
-        let sent = sent.get_or_insert_with(Composite::completed);
-        if is_first_poll {
+        let Self { holder, plan, stage } = self.get_mut();
+        if let Stage::Unsent = stage {
+            *stage = Stage::Done;
             let plan = Plan { keys: plan.keys.take(), ..*plan };
             match plan.start(holder) {
                 Break(done) => return Poll::Ready(done),
-                Continue(rest) => *sent = rest,
+                Continue(rest) => *stage = Stage::Sent(Composite::from_boxed(rest)),
             }
         }
-        sent.poll(plan.limit, &holder.leases.time, cx)
+        let Stage::Sent(rest) = stage else { panic!("{POLLED_AGAIN}") };
+        rest.poll(plan.limit, &holder.leases.time, cx)
     }
 }
 

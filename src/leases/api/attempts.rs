@@ -13,7 +13,7 @@ use core::time::Duration;
 
 use super::acquire::Acquire;
 use super::acquired::{Acquired, CLOCK_EVERY};
-use super::composite::{Composite, yield_once};
+use super::composite::{BoxedRequest, yield_once};
 use super::key_order::KeyOrder;
 use super::lease::Lease;
 use crate::key::Key;
@@ -66,7 +66,7 @@ impl<K: Key> Plan<K> {
     pub(super) fn start(
         self,
         holder: &Arc<HolderState<K>>,
-    ) -> ControlFlow<Granted<K>, Composite<Vec<Lease<K>>>> {
+    ) -> ControlFlow<Granted<K>, BoxedRequest<Vec<Lease<K>>>> {
         let mut leases = Vec::with_capacity(self.keys.len());
         // Remote keys are requested in windows, and many keys need renewals on the way.
         if holder.leases.remote().is_some() || self.keys.len() >= CLOCK_EVERY {
@@ -98,10 +98,10 @@ impl<K: Key> Plan<K> {
         holder: &Arc<HolderState<K>>,
         mut leases: Vec<Lease<K>>,
         mut next: Option<Next<K>>,
-    ) -> Composite<Vec<Lease<K>>> {
+    ) -> BoxedRequest<Vec<Lease<K>>> {
         let holder = holder.clone();
         // An `async fn` would store its arguments twice, and a future of over 1 KiB is slower to allocate.
-        Composite::new(async move {
+        Box::pin(async move {
             let mut overruns = 0;
             while self.limit.is_some() || overruns < OVERRUNS_MAX {
                 let mut acquired = Acquired::new(&holder, mem::take(&mut leases));

@@ -16,7 +16,7 @@ use crate::sync::std_arc::Arc;
 use crate::sync::time;
 use crate::timers::{Timebase, Timeout};
 
-type BoxedRequest<T> = Pin<Box<dyn Future<Output = Result<T, AcquireError>> + Send>>;
+pub(super) type BoxedRequest<T> = Pin<Box<dyn Future<Output = Result<T, AcquireError>> + Send>>;
 
 /// Runs a request and drops it at its time limit. A limit of zero sets no timer: such a request does not queue, and
 /// ends with the backend's response.
@@ -29,12 +29,11 @@ impl<T> Composite<T> {
     pub(in crate::leases) fn new(
         request: impl Future<Output = Result<T, AcquireError>> + Send + 'static,
     ) -> Self {
-        Self { request: Some(Box::pin(request)), timeout: Timeout::default() }
+        Self::from_boxed(Box::pin(request))
     }
 
-    /// Returns a request that has yielded its result, so that polling it panics.
-    pub(super) fn completed() -> Self {
-        Self { request: None, timeout: Timeout::default() }
+    pub(super) fn from_boxed(request: BoxedRequest<T>) -> Self {
+        Self { request: Some(request), timeout: Timeout::default() }
     }
 
     /// Blocks the thread until the request is ready.
