@@ -426,3 +426,33 @@ fn a_message_allocates_nothing() {
         assert_eq!(allocations, 0);
     }
 }
+
+#[test]
+fn a_few_free_keys_allocate_only_their_list_and_that_of_their_leases() {
+    let world = World::new();
+    let me = world.holder("ann");
+    let mut cx = Context::from_waker(Waker::noop());
+    assert_eq!(allocations_in(100, || drop(me.acquire_array([2, 1]).wait().unwrap())), 200);
+    for keys in [1, 2, 8] {
+        let allocations = allocations_in(100, || {
+            for all in [me.acquire_all(0..keys), me.exclusive_all(0..keys)] {
+                assert!(all.timeout(TERM).wait().is_ok());
+            }
+            for mut all in [me.acquire_all(0..keys), me.exclusive_all(0..keys)] {
+                assert!(matches!(Pin::new(&mut all).poll(&mut cx), Poll::Ready(Ok(_))));
+            }
+        });
+        assert_eq!(allocations, 4 * 200, "{keys} keys");
+    }
+}
+
+#[test]
+fn an_update_of_a_few_keys_allocates_only_for_their_values() {
+    let world = World::new();
+    let map = LeasedMap::<u64, u64>::new(&world.leases);
+    let both = world.holder("ann").acquire_array([2, 1]).wait().unwrap();
+    let set = || map.update_array(both.each_ref(), |[a, b]| (*a, *b) = (Some(1), Some(2))).unwrap();
+    assert_eq!(allocations_in(100, set), 100);
+    // The second is for the slice that the closure gets.
+    assert_eq!(allocations_in(100, || map.update_all(&both, |_| ()).unwrap()), 200);
+}

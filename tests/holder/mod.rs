@@ -36,6 +36,7 @@ mod shutdown;
 mod simulation;
 mod terms;
 mod threads;
+mod transfers;
 mod waits;
 
 // Modules that import `super::World` also run in `tests/grantor`, against remote leases.

@@ -45,6 +45,19 @@ fn a_leased_map_updates_several_and_removes_them_in_bulk() {
 }
 
 #[test]
+fn a_leased_map_updates_more_of_them_at_once_than_the_stack_holds() {
+    let map = LeasedMap::<u64, Large>::default();
+    let keys: [u64; 40] = std::array::from_fn(|key| key as u64);
+    let leases = map.leases().holder("ann", TERM).acquire_array(keys).wait().unwrap();
+    on_default_stack(&|round| {
+        if round == 0 {
+            map.update_array(leases.each_ref(), |[.., last]| *last = Some(VALUE)).unwrap();
+        }
+    });
+    assert_eq!(map.keys(), [39]);
+}
+
+#[test]
 fn a_leased_map_waits_for_one_that_is_lent() {
     let map = LeasedMap::<u64, Large>::default().max_wait(Duration::from_millis(1));
     let lease = map.leases().holder("ann", TERM).acquire(1).wait().unwrap();

@@ -387,3 +387,26 @@ fn bookkeeper_1600_a_late_write_fails_after_a_deletion() {
     assert_eq!(cause(map.insert(&old, 2)), Cause::Expired);
     assert_eq!((map.get(&1), map.len()), (Ok(None), 0));
 }
+
+#[test]
+fn an_update_of_any_size_keeps_the_order_and_finds_a_repeated_key() {
+    let map = LeasedMap::<u64, u64>::default();
+    let all = map.leases().holder("ann", 100 * TERM).acquire_all(0..3_000).wait().unwrap();
+    for len in (1..20).chain([all.len()]) {
+        let leases = &all[..len];
+        // The filter hides the length.
+        let updated = map.update_all(leases.iter().filter(|_| true), |values| {
+            for (at, value) in values.iter_mut().enumerate() {
+                **value = Some((len + at) as u64);
+            }
+            values.len()
+        });
+        assert_eq!(updated, Ok(len));
+        assert!((0..len as u64).all(|key| map.get(&key) == Ok(Some(len as u64 + key))));
+        for repeated in [0, len / 2, len - 1] {
+            let twice = leases.iter().chain([&leases[repeated]]);
+            assert_eq!(map.update_all(twice, |_| ()), Err(UpdateError::DuplicateKey), "{len}");
+        }
+    }
+    assert_eq!(map.update_all(&all[..0], |values| values.len()), Ok(0));
+}
