@@ -132,6 +132,7 @@ const OPERATIONS: &[(&str, Run)] = &[
     ("lease_timeout", |n| on_holder(n, |it, key| it.acquire(key).timeout(TERM).wait())),
     ("lease_async_timeout", |n| on_holder(n, |it, key| poll(pin!(it.acquire(key).timeout(TERM))))),
     ("map_update", map_update),
+    ("map_transfer", map_transfer),
     ("permit_acquire_drop", permit_acquire_drop),
     ("claim_finish", claim_finish),
     ("runner_backlog", runner_backlog),
@@ -675,6 +676,20 @@ fn map_update(times: u64) {
     count_warm(times, &leases, |ann, key| {
         let lease = ann.acquire(key).wait().expect("it is free");
         map.update(&lease, |value| *value.get_or_insert(0) += 1).expect("it is held");
+    });
+}
+
+/// Two free keys, and one update of both values.
+fn map_transfer(times: u64) {
+    let leases = Leases::default();
+    let balances = LeasedMap::<u64, i64>::new(&leases);
+    count_warm(times, &leases, |ann, key| {
+        let [from, to] = ann.acquire_array([key, key ^ 1]).wait().expect("they are free");
+        let moved = balances.update_array([&from, &to], |[from, to]| {
+            *from.get_or_insert(0) -= 1;
+            *to.get_or_insert(0) += 1;
+        });
+        moved.expect("they are held");
     });
 }
 

@@ -14,7 +14,7 @@ use crate::measure::Pace;
 use crate::report::Report;
 use crate::{
     actors, busy, calls, cells, claims, convoy, growth, handover, held, lapse, lasting, million,
-    one_off, permits, pool, requests, runner, session_values, tail, turnover, values,
+    one_off, permits, pool, requests, runner, session_values, tail, transfers, turnover, values,
 };
 
 /// Tells a child process the file of its group. It has the arguments of its parent.
@@ -57,6 +57,7 @@ pub(crate) const GROUPS: &[Group] = &[
     }),
     Group::plain("keyed/cold.rs", cold::cold),
     Group::plain("requests.rs", requests::requests),
+    Group::plain("transfers.rs", transfers::transfers),
     Group::plain("permits.rs", permits::permits),
     Group::plain("claims.rs", claims::claims),
     Group::plain("handover.rs", handover::handover),

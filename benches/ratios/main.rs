@@ -32,6 +32,7 @@ mod runner;
 mod session_values;
 mod svg;
 mod tail;
+mod transfers;
 mod turnover;
 mod values;
 
