@@ -40,12 +40,16 @@ const SUBJECTS: &[(&str, &str)] = &[
     ("requests_*", "a `KeyedRwLock` request"),
     ("runner_*", "a `Claims` job"),
     ("sessions_*", "a `Sessions` call"),
+    ("transfers_*_leases/dashmap", "a `Leases` request for two keys"),
+    ("transfers_*_lock/dashmap", "a `KeyedLock` request for two keys"),
     ("values_guard*", "a `LockedMap` update"),
     ("values_update*", "a `LeasedMap` update"),
 ];
 
 /// What follows the subject, by a pattern of the cell that has its largest ratio.
 const CONDITIONS: &[(&str, &str)] = &[
+    ("transfers_threads_keys8_*", " by threads on eight hot keys"),
+    ("transfers_tasks_keys16_*", " by tasks on 16 hot keys"),
     ("*_steady/p50", " at p50 under load"),
     ("*_steady/p99", " at p99 under load"),
     ("*_flood_t64/p50", " at p50 under overload"),

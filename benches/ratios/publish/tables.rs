@@ -14,6 +14,7 @@ pub(super) const PERFORMANCE: &[Table] = &[
     GUARDED,
     CONTENDED,
     QUEUED,
+    TRANSFERS,
     REQUESTS,
     SESSIONS,
     LATENESS,
@@ -178,6 +179,24 @@ const QUEUED: Table = Table {
         ("One of four permits", "contended_permits*/tokio"),
         ("`KeyedRwLock`, one writer in five", "contended_rw_lock*/tokio"),
         ("`LockedMap`", "contended_locked_map*/tokio"),
+    ],
+    saved_only: &[],
+};
+
+const TRANSFERS: Table = Table {
+    name: "transfers",
+    heading: "Two keys",
+    columns: &[
+        column("`acquire_array`", &["leases"], Field::Ours),
+        column("Its ratio", &["leases"], Field::Ratio),
+        column("Ratio of `KeyedLock::lock_all`", &["lock"], Field::Ratio),
+    ],
+    rows: &[
+        ("Free, one thread", "transfers_free_*/dashmap"),
+        ("64 tasks, 10,000 keys", "transfers_tasks_keys10000_*/dashmap"),
+        ("64 tasks, 16 keys", "transfers_tasks_keys16_*/dashmap"),
+        ("8 threads, 1,000 keys", "transfers_threads_keys1000_*/dashmap"),
+        ("8 threads, 8 keys", "transfers_threads_keys8_*/dashmap"),
     ],
     saved_only: &[],
 };
