@@ -122,7 +122,7 @@ pub enum Outcome {
     Finish,
     /// Count a failed attempt. Deliver the job again, or bury it if no attempts remain.
     Retry {
-        /// The time until the next attempt.
+        /// The time until the next attempt. A handler can choose any value up to [`Duration::MAX`], so use saturating arithmetic.
         delay: Duration,
         /// Why this attempt failed.
         error: String,
