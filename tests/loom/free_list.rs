@@ -102,7 +102,8 @@ fn repeated_pop_of_an_era_against_a_push() {
         let second = list.pop().unwrap();
         let other = list.clone();
         let pusher = thread::spawn(move || other.push(top));
-        thread::yield_now();
+        // Lets the pusher run first. After a yield, loom would not return a link that this thread has seen before.
+        thread::spawn(|| ()).join().unwrap();
         let popped = list.pop().unwrap();
         pusher.join().unwrap();
         assert_one_owner_each(&list, [second, popped]);
