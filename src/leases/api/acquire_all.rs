@@ -27,7 +27,7 @@ use crate::table::waiting::queues::MaxWaiters;
 ///
 /// Create it [outside a `select!` loop](crate::docs::mistakes#select-loops). If the loop also receives
 /// [ends](crate::Leases::ends), each drop releases a key, whose end completes that branch. Such a loop spins without
-/// yielding, and starves the other tasks of its thread. A remote request also needs its [round trips](Acquire#cancel-safety).
+/// yielding, and starves the other tasks of its thread. A remote request also needs its [round trips](crate::Acquire#cancel-safety).
 ///
 /// # Panics
 ///
@@ -82,7 +82,7 @@ impl<K: Key> AcquireAll<K> {
         self
     }
 
-    /// Applies [`Acquire::max_waiters`] to each key, when the request reaches it. If one queue is full, the keys that
+    /// Applies [`Acquire::max_waiters`](crate::Acquire::max_waiters) to each key, when the request reaches it. If one queue is full, the keys that
     /// were acquired by then are released.
     pub fn max_waiters(mut self, limit: usize) -> Self {
         self.plan.max_waiters = MaxWaiters::new(limit);
@@ -93,7 +93,7 @@ impl<K: Key> AcquireAll<K> {
     ///
     /// # Errors
     ///
-    /// Fails like [`Acquire::wait`], and with [`Failed`](AcquireError::Failed) if the term is too short to renew this
+    /// Fails like [`Acquire::wait`](crate::Acquire::wait), and with [`Failed`](AcquireError::Failed) if the term is too short to renew this
     /// many leases. After an error, none of the leases is held.
     ///
     /// # Panics
