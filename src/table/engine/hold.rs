@@ -19,6 +19,7 @@ use crate::counters::measures::Measure;
 use crate::counters::stripes::Counter;
 use crate::error::{Lost, RenewError};
 use crate::key::Key;
+use crate::mem::prefetch::prefetch;
 use crate::sync::pin::Pinned;
 use crate::sync::std_atomic::Ordering;
 use crate::table::engine::by_key::LaterDeadline;
@@ -78,6 +79,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             return self.renew_checked(handle.id, term, Some(handle));
         }
         let (page, slot) = self.deref(handle);
+        // Overlap the cache miss with the clock and the fence of the peek. A check gains nothing from this.
+        prefetch(slot);
         let now = self.clock.now();
         let Some(peek) = page.begin_peek(&self.stripes) else {
             return self.renew_slow(handle.id, ticks, Some(handle));
