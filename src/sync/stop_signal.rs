@@ -16,7 +16,14 @@ impl StopSignal {
     }
 
     pub(crate) fn raise(&self) {
-        wake_all(self.raise_quietly());
+        let mut state = self.0.lock();
+        state.0 = true;
+        // Every job raises its signal, and few have a waiter.
+        if !state.1.is_empty() {
+            let wakers = state.1.take();
+            drop(state);
+            wake_all(wakers);
+        }
     }
 
     /// Raises the flag, and leaves waking the tasks to the caller.

@@ -154,6 +154,7 @@ impl<K, T, C> Delivery<K, T, C> {
     }
 
     /// Sets the number of this attempt, starting at 1, and the error of the previous one.
+    #[inline]
     pub fn attempt(self, attempt: u32, last_error: Option<&str>) -> Self {
         Self { attempt, last_error: last_error.map(Box::from), ..self }
     }
@@ -163,6 +164,7 @@ impl<K, T, C> Delivery<K, T, C> {
         Self { context: Some(context), ..self }
     }
 
+    #[inline]
     pub(super) fn map_claim<D>(self, map: impl FnOnce(C) -> D) -> Delivery<K, T, D> {
         let Self { key, item, attempt, last_error, context, claim } = self;
         Delivery { key, item, attempt, last_error, context, claim: map(claim) }

@@ -182,7 +182,9 @@ impl<C: BackendClaim> ClaimCell<C> {
         // Relaxed: as in `renewing`.
         self.is_taken.store(true, Ordering::Relaxed);
         self.stop.raise();
-        panics::catch(|| drop(held.choices));
+        if let Some(choices) = held.choices {
+            panics::catch(|| drop(choices.on_finish));
+        }
         held.claim
     }
 }
@@ -236,7 +238,7 @@ impl<C: BackendClaim> AnyClaim for ClaimCell<C> {
     }
 
     fn take_choices(&self) -> Choices {
-        self.with(|held| held.choices.take()).flatten().unwrap_or_default()
+        self.held.lock().as_mut().and_then(|held| held.choices.take()).unwrap_or_default()
     }
 
     fn delay_if_lost(&self, delay: Duration) {
