@@ -188,3 +188,19 @@ fn a_remote_lease_excludes_another_process() {
         .map(|it| it.leases().holder("ann", TERM).acquire("report").if_free().wait());
     assert!(held.is_ok() && refused.is_err());
 }
+
+/// Only a request that waits keeps its earlier leases idle.
+#[test]
+fn a_request_for_two_keys_waits_for_the_second() {
+    let leases = Leases::new();
+    let busy = leases.holder("ann", TERM).acquire("b").wait().unwrap();
+    let token = busy.token();
+    let mut request = leases.holder("bob", TERM).acquire_array(["a", "b"]);
+    assert_pending(&mut request);
+    thread::scope(|scope| {
+        scope.spawn(|| drop(busy));
+        let [first, second] = request.wait().unwrap();
+        assert!(first.check().is_ok());
+        assert!(second.token() > token);
+    });
+}
