@@ -4,6 +4,9 @@
 //! every other that has made one. A fence in each lookup would hide the faults of all other orderings. So only the
 //! models of the hazard pointers themselves have it. The others get the guarantee that those check, and no more:
 //! either a reader sees what was unlinked before a scan, or that scan sees the reader's hazard pointer.
+//!
+//! In those models, `StickyHazard::try_begin` gets no guarantee at all, as modelling it multiplies the schedules of every
+//! peek. So a model that restarts a worn page must call [`fence_hazard_pointers`].
 
 use core::cell::Cell;
 
@@ -31,23 +34,22 @@ pub fn fence_hazard_pointers() {
     IS_FENCED.set(true);
 }
 
+pub(super) fn is_fenced() -> bool {
+    IS_FENCED.get()
+}
+
 pub(super) fn after_protect() {
-    if IS_FENCED.get() {
+    if is_fenced() {
         // A fence right here would make up for a missing confirming load.
         return seq_cst_at_next_load();
     }
-    // Release: pairs with `before_scan`. Read-modify-writes read the latest value.
+    // Release, Acquire: each pairs with `before_scan`. Read-modify-writes read the latest value.
     ORDER.protections.fetch_add(1, Ordering::Release);
-    // Relaxed, until there is a scan to acquire: after any fence of its thread, this operation releases too. So an
-    // acquire would order the readers among themselves.
-    if ORDER.scans.fetch_add(0, Ordering::Relaxed) > 0 {
-        // Acquire: pairs with `before_scan`.
-        ORDER.scans.load(Ordering::Acquire);
-    }
+    ORDER.scans.fetch_add(0, Ordering::Acquire);
 }
 
 pub(super) fn before_scan() {
-    if !IS_FENCED.get() {
+    if !is_fenced() {
         // Release, Acquire: each pairs with `after_protect`.
         ORDER.scans.fetch_add(1, Ordering::Release);
         ORDER.protections.fetch_add(0, Ordering::Acquire);

@@ -37,6 +37,12 @@ impl StickyHazard {
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn try_begin(&self, address: *const (), witness: &AtomicU64) -> bool {
         let last = self.0.own_address();
+        // Only a restart relies on the fence below. The other models treat each use as a repeated one.
+        #[cfg(leasehold_loom)]
+        let last = match last.addr() & ACTIVE {
+            0 if !super::modelled::is_fenced() => address,
+            _ => last,
+        };
         let active = address.wrapping_byte_add(ACTIVE);
         if last == address {
             // The address has been announced ever since it was confirmed, so this needs no fence.
