@@ -60,7 +60,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Iter<K, S, C> {
             }
             // The page is being replaced: finish that, and go on with its successors.
             None => {
-                shard.replace_page(page, &self.engine.ctx(self.engine.clock.now(), &pinned), false);
+                shard.replace_page(page, &self.engine.ctx(self.engine.clock.now(), &pinned));
             }
         }
         Some(())

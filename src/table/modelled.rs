@@ -65,7 +65,7 @@ impl<K: Key, S: BuildHasher, C> LeaseTable<K, S, C> {
         let pinned = engine.pin();
         let hash = Hash::of(&engine.hasher, key);
         let page = engine.shard(hash).page(hash, &engine.limits, &pinned);
-        engine.shard(hash).replace_page(page, &engine.ctx(engine.clock.now(), &pinned), true);
+        engine.shard(hash).replace_evicting_idle(page, &engine.ctx(engine.clock.now(), &pinned));
     }
 
     /// Uses up the ticks of a key's page, so that the page must restart before its next life.

@@ -400,7 +400,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let has_idle =
             page.slots().iter().map(Slot::word).any(is_idle) || page.insertion().is_frozen();
         if has_idle {
-            shard.replace_page(page, ctx, true);
+            shard.replace_evicting_idle(page, ctx);
         }
         has_idle
     }

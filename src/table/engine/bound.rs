@@ -393,7 +393,7 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
             self.vacate(shard, found, now, Cause::Expired, pinned, count);
         } else if time > DEADLINE_MAX {
             // The deadline is out of the page's range.
-            shard.replace_page(page, &self.engine.ctx(now, pinned), false);
+            shard.replace_page(page, &self.engine.ctx(now, pinned));
         } else {
             // The next step finds an ordinary overdue session.
             _ = slot.transition(word, word.session().lapsed(time, now));

@@ -98,7 +98,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
     #[cold]
     pub(super) fn replace(&self, hash: Hash, page: &Page<K>, pinned: &Pinned) {
-        self.shard(hash).replace_page(page, &self.ctx(self.clock.now(), pinned), false);
+        self.shard(hash).replace_page(page, &self.ctx(self.clock.now(), pinned));
     }
 
     /// Renews the lease with a key and a token for `ticks` from now.

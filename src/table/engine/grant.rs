@@ -333,7 +333,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let since = page.time(request.now);
         let deadline = since.saturating_add(request.ticks);
         if deadline > DEADLINE_MAX {
-            self.shard(hash).replace_page(page, &self.ctx(request.now, pinned), false);
+            self.shard(hash).replace_page(page, &self.ctx(request.now, pinned));
             return None;
         }
         Some((since, deadline))

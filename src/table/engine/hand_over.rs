@@ -179,7 +179,7 @@ impl<K: Key> Shard<K> {
                 Then::FindSlotForOrphan(Orphaned { shard: self, serial }, hash, key)
             }
             LockedOutcome::OutOfRange => {
-                self.replace_page(page, ctx, false);
+                self.replace_page(page, ctx);
                 return Err(Moved);
             }
             LockedOutcome::Moved => return Err(Moved),
@@ -302,7 +302,7 @@ impl<K: Key> Shard<K> {
                 Ok(found) => found,
                 Err(NoSlot::Full) if !made_room => {
                     // The buried slot counts until its page is replaced.
-                    self.replace_page(self.page(hash, ctx.limits, ctx.pinned), ctx, true);
+                    self.replace_evicting_idle(self.page(hash, ctx.limits, ctx.pinned), ctx);
                     made_room = true;
                     continue;
                 }

@@ -349,7 +349,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             let deadline = time.saturating_add(ticks);
             if deadline > DEADLINE_MAX {
                 // The page's base is too old for this deadline: go on in its successor.
-                shard.replace_page(page, &ctx, false);
+                shard.replace_page(page, &ctx);
                 continue;
             }
             // Wherever an exchange fails, another thread has changed the word: search and decide again.

@@ -103,7 +103,7 @@ where
                 }
                 // A miss counts only in a page that was not frozen: the key may have been inserted into a successor.
                 None if !page.insertion().is_frozen() => return None,
-                _ => self.replace_page(page, ctx, false),
+                _ => self.replace_page(page, ctx),
             }
         }
     }
@@ -156,7 +156,7 @@ where
             match self.insert_into(page, hash, key, None, ctx) {
                 Insertion::Found(found) => return Ok(found),
                 Insertion::No(why) => return Err(why),
-                Insertion::OutOfRange | Insertion::Worn => self.replace_page(page, ctx, false),
+                Insertion::OutOfRange | Insertion::Worn => self.replace_page(page, ctx),
                 Insertion::Frozen => self.make_room(page, ctx),
                 Insertion::PageFull if self.can_replace(page, ctx) => self.make_room(page, ctx),
                 Insertion::PageFull => return Err(NoSlot::Crowded),

@@ -226,7 +226,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             let deadline = time.saturating_add(grace);
             if deadline > DEADLINE_MAX {
                 // The page's base is too old for this deadline: continue in its successor.
-                shard.replace_page(page, &ctx, false);
+                shard.replace_page(page, &ctx);
                 continue;
             }
             let next = match word.renew(id.stamp(), time.saturating_add(ahead), deadline) {

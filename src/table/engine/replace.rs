@@ -279,16 +279,21 @@ where
     }
 
     /// Replaces a page, or finishes a replacement that another thread began. When it returns, the directory leads to
-    /// the successors. With `force`, resources that are not held are left behind even if they were used recently.
+    /// the successors.
     #[cold]
     #[inline(never)]
-    pub(crate) fn replace_page<S: BuildHasher>(
+    pub(crate) fn replace_page<S: BuildHasher>(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>) {
+        self.replace(page, ctx, Evict::Stale);
+    }
+
+    /// Replaces a page, and evicts all keys that are not held, even if they were used recently.
+    #[cold]
+    pub(crate) fn replace_evicting_idle<S: BuildHasher>(
         &self,
         page: &Page<K>,
         ctx: &Ctx<'_, K, S>,
-        force: bool,
     ) {
-        self.replace(page, ctx, if force { Evict::Idle } else { Evict::Stale });
+        self.replace(page, ctx, Evict::Idle);
     }
 
     /// Replaces a page for a thread that inserts a key. Any number of threads insert, and only one sweeps. So the

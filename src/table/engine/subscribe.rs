@@ -40,7 +40,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 } else {
                     // The page is being replaced: finish that, and go on with its successor.
                     let ctx = self.ctx(self.clock.now(), &pinned);
-                    shard.replace_page(page, &ctx, false);
+                    shard.replace_page(page, &ctx);
                 }
             }
         }

@@ -421,7 +421,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 }
                 // The page was split, and the directory does not lead to the halves yet. Finish the replacement, and
                 // look again.
-                shard.replace_page(page, ctx, false);
+                shard.replace_page(page, ctx);
                 continue;
             }
             if found != schedule.range {
@@ -440,7 +440,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 // Resources in it were idle for long. Opening the successor puts it on the stack of due pages.
                 PageFindings::Replace => {
                     findings.swept.replaced += 1;
-                    return shard.replace_page(page, ctx, false);
+                    return shard.replace_page(page, ctx);
                 }
                 // Another thread began to replace the page: finish that, and visit the successor.
                 PageFindings::Frozen => shard.replace(page, ctx, Evict::Overdue),

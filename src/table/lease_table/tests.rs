@@ -266,7 +266,7 @@ fn a_page_that_is_opened_wakes_the_sweeper() {
     alarm.sleep_until(u64::MAX);
     let pinned = table.engine().pin();
     let page = pages(&engine.shards[0]).next().unwrap();
-    engine.shards[0].replace_page(page, &engine.ctx(engine.clock.now(), &pinned), false);
+    engine.shards[0].replace_page(page, &engine.ctx(engine.clock.now(), &pinned));
     drop(pinned);
     thread::park_timeout(LONG);
     assert!(since.elapsed() < LONG, "nothing wakes it");
@@ -315,7 +315,7 @@ fn a_copy_does_not_have_the_age_of_an_earlier_lease() {
     let found = shard.find(hash, &1_u64, &ctx).unwrap();
     let request = Request { holder: me, ticks: 1000, now: clock.now() };
     let won = engine.grant_vacant(found, request).unwrap();
-    shard.replace_page(found.page, &ctx, false);
+    shard.replace_page(found.page, &ctx);
     let _handle = engine.finish_grant(found, hash, won, request);
     let info = table.inspect(&1).unwrap();
     assert_eq!((info.holder, info.held_for), (Some(me), None));

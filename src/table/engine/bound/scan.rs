@@ -76,7 +76,7 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
                 let time = page.time(now);
                 // 2. If the page is being replaced, finish that, and start it over.
                 if words.iter().any(|word| word.is_frozen()) {
-                    shard.replace_page(page, &self.engine.ctx(now, &pinned), false);
+                    shard.replace_page(page, &self.engine.ctx(now, &pinned));
                     continue;
                 }
                 // 3. Visit its valid sessions, and note its overdue leases. If a key panics, the sweeper tries again.
