@@ -1,6 +1,6 @@
 //! How long things took, in histograms.
 //!
-//! Hand-overs, the ends of expired leases, heartbeats, and renewals under a pin add to them. Each thread writes its own part.
+//! Hand-overs, the ends of expired leases, heartbeats and renewals add to them. Each thread writes its own part.
 //! A table that measures nothing has no histograms, and its paths find that by one load.
 
 use core::cell::Cell;

@@ -16,8 +16,8 @@ use crate::key::hasher::DefaultHashBuilder;
 use crate::key::into_key::IntoKey;
 use crate::monitor::stats::Stats;
 use crate::sync::std_arc::Arc;
-use crate::table::engine::by_key::LaterDeadline;
 use crate::table::engine::inspect::{LeaseInfo, Revoke};
+use crate::table::engine::renew::RenewalKind;
 use crate::table::engine::state::Engine;
 use crate::table::grant::Grant;
 use crate::table::iter::Iter;
@@ -316,7 +316,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
         Q: Hash + Eq + ?Sized,
     {
         let (at, ticks) = (self.engine.locate(key), self.engine.renewal_ticks(term)?);
-        self.engine.count_renewal(self.engine.renew_by_key(at, token, ticks, LaterDeadline::Keep))
+        self.engine.renew_by_key_pinned(at, token, ticks, RenewalKind::Extend)
     }
 
     /// Sets a lease's deadline to `term` from now, even if that is earlier than before. The token stays the same.
@@ -332,12 +332,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
         Q: Hash + Eq + ?Sized,
     {
         let (at, ticks) = (self.engine.locate(key), self.engine.renewal_ticks(term)?);
-        self.engine.count_renewal(self.engine.renew_by_key(
-            at,
-            token,
-            ticks,
-            LaterDeadline::Replace,
-        ))
+        self.engine.renew_by_key_pinned(at, token, ticks, RenewalKind::SetTerm)
     }
 
     /// Ends the lease of a grant now.

@@ -64,7 +64,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let ticks = self.term_ticks(term)?;
         let request = Request { holder, ticks, now: self.clock.now() };
         'peek: {
-            let Some(peek) = page.begin_peek(&self.stripes) else { break 'peek };
+            let Some(peek) = self.begin_peek(page) else { break 'peek };
             // SAFETY: `can_peek` was checked above.
             let Some((index, slot, word)) = (unsafe { page.peek(hash, key) }) else {
                 cold_path();
@@ -288,7 +288,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         // SAFETY: by the contract.
         let (page, slot) = unsafe { at.get() };
         let request = Request { holder, ticks, now: self.clock.now() };
-        let Some(peek) = page.begin_peek(&self.stripes) else {
+        let Some(peek) = self.begin_peek(page) else {
             cold_path();
             return self.acquire_at_pinned(key, cached, holder, ticks, request.now);
         };

@@ -4,16 +4,16 @@ use core::borrow::Borrow;
 use core::hash::BuildHasher;
 
 use crate::clock::Clock;
-use crate::counters::measures::Measure;
 use crate::error::{Lost, RenewError};
 use crate::id::Token;
 use crate::key::Key;
 use crate::sync::pin::Pinned;
+use crate::table::engine::renew::{RenewAttempt, Renewal, RenewalKind};
 use crate::table::engine::state::Engine;
 use crate::table::store::hash::Hash;
 use crate::table::store::page::Page;
 use crate::table::store::slot_ref::SlotRef;
-use crate::table::store::word::{DEADLINE_MAX, RenewStep, Word, token_parts};
+use crate::table::store::word::{Word, identity_incarnation, token_parts};
 
 /// How an operation finds its slot in a page.
 pub(crate) trait Locate<K>: Copy {
@@ -51,13 +51,6 @@ impl<K> Locate<K> for Known {
         let found = page.search_identity(self.hash, self.hash.identity(incarnation));
         found.filter(|(_, word)| word.stamp() == stamp)
     }
-}
-
-/// What a renewal does with a deadline that is later than the new one.
-#[derive(Clone, Copy, PartialEq)]
-pub(crate) enum LaterDeadline {
-    Keep,
-    Replace,
 }
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
@@ -101,53 +94,51 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         self.shard(hash).replace_page(page, &self.ctx(self.clock.now(), pinned));
     }
 
-    /// Renews the lease with a key and a token for `ticks` from now.
-    pub(crate) fn renew_by_key(
+    /// Finds the lease with a key and a token under a pin, and renews it for `ticks` from now.
+    #[inline(never)]
+    pub(crate) fn renew_by_key_pinned(
         &self,
         at: impl Locate<K>,
         token: Token,
         ticks: u64,
-        later: LaterDeadline,
+        kind: RenewalKind,
     ) -> Result<(), RenewError> {
-        let (incarnation, stamp) = token_parts(token.get());
+        let renewal = Renewal { kind, ticks, ahead: 0 };
         let pinned = self.pin();
-        loop {
-            let SlotRef { page, slot, word, .. } = self.find_slot(at, &pinned).ok_or(Lost::Gone)?;
-            // The token comes from outside, so this slot may never have issued it. Stamp 1 is the claim's.
-            if slot.identity() != at.hash().identity(incarnation)
-                || !(2..=word.stamp()).contains(&stamp)
-            {
-                return Err(Lost::Gone.into());
+        let done = loop {
+            let Some(found) = self.find_slot(at, &pinned) else { break Err(Lost::Gone.into()) };
+            let time = found.page.time(self.clock.now());
+            match self.renew_token(&found, token, renewal, time) {
+                RenewAttempt::Renewed(_) | RenewAttempt::Unchanged => break Ok(()),
+                RenewAttempt::Failed(error) => break Err(error),
+                RenewAttempt::Again => {}
+                RenewAttempt::OutOfRange => self.replace(at.hash(), found.page, &pinned),
             }
-            let time = page.time(self.clock.now());
-            let deadline = time + ticks;
-            if deadline > DEADLINE_MAX {
-                // The page's base is too old for this deadline.
-                self.replace(at.hash(), page, &pinned);
-                continue;
-            }
-            let (next, result) = match word.renew(stamp, time, deadline) {
-                RenewStep::Unchanged if later == LaterDeadline::Keep || deadline == word.tick() => {
-                    return Ok(());
-                }
-                RenewStep::Renew(_) | RenewStep::Unchanged => (word.renewed(deadline), Ok(())),
-                // The word records the expiry before the caller learns of it.
-                RenewStep::Expire(next) => (next, Err(Lost::Expired.into())),
-                RenewStep::Expired => return Err(Lost::Expired.into()),
-                RenewStep::Closing => {
-                    let remaining = self.rate.duration_floor(word.tick() - time);
-                    return Err(RenewError::Closing { remaining });
-                }
-                RenewStep::Lost => return Err(Self::lost_reason(slot, word, stamp).into()),
-                RenewStep::Frozen => continue,
-            };
-            page.raise_top(deadline);
-            if slot.transition(word, next).is_ok() {
-                return result.inspect(|()| {
-                    self.stripes.measure(Measure::RenewalRemaining, || word.tick() - time);
-                    self.schedule_expiration(page, deadline);
-                });
-            }
+        };
+        self.count_renewal(done)
+    }
+
+    /// Like [`renew_found`](Self::renew_found), for a token from outside. The word is not frozen.
+    #[inline(always)]
+    fn renew_token(
+        &self,
+        found: &SlotRef<'_, K>,
+        token: Token,
+        renewal: Renewal,
+        time: u64,
+    ) -> RenewAttempt {
+        match issued_stamp(found, token) {
+            Some(stamp) => self.renew_found(found, stamp, renewal, time),
+            None => RenewAttempt::Failed(Lost::Gone.into()),
         }
     }
+}
+
+/// Returns the stamp of a token, or `None` if this slot has never issued that token.
+#[inline]
+fn issued_stamp<K>(found: &SlotRef<'_, K>, token: Token) -> Option<u64> {
+    let (incarnation, stamp) = token_parts(token.get());
+    let is_of_slot = identity_incarnation(found.slot.identity()) == incarnation;
+    // Stamp 1 is the claim's.
+    (is_of_slot && (2..=found.word.stamp()).contains(&stamp)).then_some(stamp)
 }

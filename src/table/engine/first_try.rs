@@ -47,7 +47,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             // Read here, the clock overlaps with the cache miss on the page.
             let now = *read_at.insert(self.clock.now());
             'peek: {
-                let Some(peek) = page.begin_peek(&self.stripes) else { break 'peek };
+                let Some(peek) = self.begin_peek(page) else { break 'peek };
                 // SAFETY: `can_peek` was checked above.
                 let Some((index, slot, word)) = (unsafe { page.peek(hash, key) }) else {
                     return self.first_try_new(
@@ -121,9 +121,9 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     pub(crate) fn is_unchanged(&self, handle: &Handle) -> bool {
         // SAFETY: handles are used with the table that made them, which `self` keeps.
         let (page, slot) = unsafe { handle.at::<K>().get() };
-        let Some(_peek) = page.begin_peek(&self.stripes) else { return false };
+        let Some(_peek) = self.begin_peek(page) else { return false };
         let word = slot.word();
-        // As in `find_newly_waited`: the second load shows that the word is no draft's.
+        // As in `find_in_place`: the second load shows that the word is no draft's.
         word.unwaited() == handle.word()
             && handle.is_in(slot)
             && page.is_open()

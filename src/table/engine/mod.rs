@@ -34,6 +34,8 @@ pub(crate) mod inspect;
 pub(crate) mod new_key;
 pub(crate) mod permit_host;
 pub(crate) mod reacquire;
+pub(crate) mod release;
+pub(crate) mod renew;
 pub(crate) mod replace;
 pub(crate) mod report;
 pub(crate) mod shard;

@@ -10,7 +10,7 @@ use core::time::Duration;
 use crossbeam_utils::CachePadded;
 
 use crate::clock::{Clock, TickRate};
-use crate::counters::stripes::Stripes;
+use crate::counters::stripes::{Peek, Stripes};
 use crate::error::{RenewError, TryAcquireError};
 use crate::id::TableId;
 use crate::key::Key;
@@ -50,8 +50,7 @@ pub(crate) struct Engine<K, S, C> {
     pub(crate) sweep_state: Mutex<Option<Box<SweepState<K>>>>,
     pub(crate) time: TimeDriver,
     pub(crate) id: TableId,
-    /// A renewal for a term of 1 to `renewal_gate` ticks needs no further check. This is 0 if the table measures how
-    /// much time is left at each renewal.
+    /// A renewal for a term of 1 to `renewal_gate` ticks needs no further check.
     pub(crate) renewal_gate: u64,
     pub(crate) max_capacity: usize,
     /// Set by [`Builder::small`](crate::table::Builder::small).
@@ -93,6 +92,13 @@ impl<K, S, C> Engine<K, S, C> {
                 self.shard_of(below_shard).directory.peek(below_shard, hash)
             }
         }
+    }
+
+    /// Begins a peek at a page, as [`Stripes::begin_peek`] describes.
+    #[inline(always)]
+    pub(crate) fn begin_peek(&self, page: &Page<K>) -> Option<Peek<'_>> {
+        debug_assert!(!self.limits.binds, "the pages of sessions restart without regard to peeks");
+        page.begin_peek(&self.stripes)
     }
 
     /// Begins an operation. Every page that it finds under the pin stays in its life until the pin ends.

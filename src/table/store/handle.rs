@@ -81,17 +81,12 @@ impl Handle {
         self.word.store(word.unwaited().bits(), Ordering::Release);
     }
 
-    /// Renews the lease in its slot until `deadline`. Returns `false` if the slot's word has changed.
-    #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(crate) fn renew<K>(&self, slot: &Slot<K>, word: Word, time: u64, deadline: u64) -> bool {
-        let next = word.renewed(deadline);
-        let done = slot.transition(word, next).is_ok();
-        if done {
-            self.note_use(time);
-            // Relaxed: the word is only compared with that of the slot.
-            self.word.store(next.bits(), Ordering::Relaxed);
-        }
-        done
+    /// Stores the word that a renewal in the same slot has left, and the page's time.
+    #[inline(always)]
+    pub(crate) fn note_renewal(&self, word: Word, time: u64) {
+        self.note_use(time);
+        // Relaxed: the word is only compared with that of the slot.
+        self.word.store(word.bits(), Ordering::Relaxed);
     }
 
     #[inline(always)]

@@ -514,16 +514,20 @@ impl<K> Page<K> {
         None
     }
 
-    /// Searches for an identity without a pin, and returns its slot and word. It may miss one that is in the page.
+    /// Searches for an identity without a pin, and returns its index, slot and word. It may miss one that is in the page.
     ///
     /// The result counts only if the caller then exchanges the word, or finds it unchanged.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(crate) fn peek_identity(&self, hash: Hash, identity: u64) -> Option<(&Slot<K>, Word)> {
-        for (_, slot) in self.probe(hash) {
+    pub(crate) fn peek_identity(
+        &self,
+        hash: Hash,
+        identity: u64,
+    ) -> Option<(usize, &Slot<K>, Word)> {
+        for (index, slot) in self.probe(hash) {
             // The word first, so that the identity belongs to it (invariant P4).
             let word = slot.word();
             match slot.identity() {
-                found if found == identity => return Some((slot, word)),
+                found if found == identity => return Some((index, slot, word)),
                 0 => break,
                 _ => {}
             }

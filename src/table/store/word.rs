@@ -19,6 +19,9 @@
 //! (`claimed`, `granted`, `vacated`) returns the word after that transition. [`acquire`](Word::acquire) and
 //! [`renew`](Word::renew) choose the transition: their result says what the caller must do next. The caller exchanges
 //! the word by `Slot::transition`; if another thread was first, it decides again by the word that it found.
+//!
+//! The common grant skips `acquire`. Its word is [plainly vacant](Word::is_plainly_vacant), which leaves only
+//! [`granted_unless_dead`](Word::granted_unless_dead).
 
 pub(crate) mod session;
 
@@ -482,6 +485,14 @@ impl Word {
     /// Decides about the holder of the lease with `stamp`, which renews it until `deadline`.
     #[inline]
     pub(crate) fn renew(self, stamp: u64, now: u64, deadline: u64) -> RenewStep {
+        // The caller's lease is valid. This comes first, as a peek handles no other case.
+        if self.stamp() == stamp && self.is_held_at(now) {
+            // A renewal never shortens a lease.
+            if deadline <= self.tick() {
+                return RenewStep::Unchanged;
+            }
+            return RenewStep::Renew(self.renewed(deadline));
+        }
         // The page is being replaced: the lease is renewed in the copy.
         if self.is_frozen() {
             return RenewStep::Frozen;
@@ -491,14 +502,9 @@ impl Word {
             return RenewStep::Lost;
         }
         match self.state() {
+            State::Closing if now < self.tick() => RenewStep::Closing,
             // The deadline has come. No other holder was granted the resource, but one may be from the next tick on.
-            State::Held | State::Closing if now >= self.tick() => {
-                RenewStep::Expire(self.with_state(State::Expired))
-            }
-            // A renewal never shortens a lease.
-            State::Held if deadline <= self.tick() => RenewStep::Unchanged,
-            State::Held => RenewStep::Renew(self.renewed(deadline)),
-            State::Closing => RenewStep::Closing,
+            State::Held | State::Closing => RenewStep::Expire(self.with_state(State::Expired)),
             State::Expired => RenewStep::Expired,
             // Released, expired or revoked. A slot without a key has no lease.
             State::Vacant | State::Free | State::Claimed => RenewStep::Lost,

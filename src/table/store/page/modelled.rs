@@ -33,7 +33,7 @@ pub enum Look {
     Check,
     /// As `Engine::refuse_peeked`.
     Refuse,
-    /// As `Engine::find_newly_waited`.
+    /// As `Engine::find_in_place`.
     Find,
 }
 
