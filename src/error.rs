@@ -160,7 +160,7 @@ pub enum Lost {
     Expired,
     /// The lease was revoked.
     Revoked,
-    /// The lease was released through another handle.
+    /// The lease was released through another handle, or by its key and token.
     Released,
     /// The resource was granted again: to another holder, after this lease had ended; or to the same holder, which
     /// ended this lease.

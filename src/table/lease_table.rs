@@ -359,6 +359,48 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
         self.engine.release_by_grant(grant.id())
     }
 
+    /// Releases a lease as [`release`](Self::release) does, for a caller that has only its key and token.
+    ///
+    /// Unlike [`revoke`](Self::revoke), this never ends a newer lease on the key. Events and metrics count it as a
+    /// release, and the first waiter is granted the key. The call never blocks, except for a short lock if the lease has
+    /// had waiters or is older than a subscription.
+    ///
+    /// The token may also come from [`inspect`](Self::inspect) or [`iter`](Self::iter). The holder is not notified, and
+    /// fails its next check. Tokens start over in each table, and are no secrets.
+    ///
+    /// # Errors
+    ///
+    /// [`Lost`] if the lease with this token had ended before. A token that the table does not know for this key is
+    /// [`Lost::Gone`]. No other lease changes.
+    ///
+    /// # Panics
+    ///
+    /// If the key's `Hash`, `Eq`, `Clone` or `Drop` panics. The table stays usable.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::table::{HolderId, LeaseTable};
+    /// use std::time::Duration;
+    ///
+    /// let table = LeaseTable::<String>::new();
+    /// let term = Duration::from_secs(30);
+    /// let token = table.try_acquire("job", HolderId::mint(), term)?.into_grant().token();
+    /// table.release_by_key("job", token)?;
+    ///
+    /// let next = table.try_acquire("job", HolderId::mint(), term)?;
+    /// assert!(table.release_by_key("job", token).is_err()); // A repeated request does no harm.
+    /// assert!(next.check().is_ok());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn release_by_key<Q>(&self, key: &Q, token: Token) -> Result<(), Lost>
+    where
+        K: Borrow<Q>,
+        Q: Hash + Eq + ?Sized,
+    {
+        self.engine.release_by_key(self.engine.locate(key), token)
+    }
+
     /// Checks whether the lease of a grant is valid, and returns its token.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! Finding and renewing a lease by its key and token, for a holder that has no handle.
+//! Finding, renewing and releasing a lease by its key and token, for a holder that has no handle.
 
 use core::borrow::Borrow;
 use core::hash::BuildHasher;
@@ -131,6 +131,21 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             Some(stamp) => self.renew_found(found, stamp, renewal, time),
             None => RenewAttempt::Failed(Lost::Gone.into()),
         }
+    }
+
+    /// Releases the lease with a key and a token.
+    pub(crate) fn release_by_key(&self, at: impl Locate<K>, token: Token) -> Result<(), Lost> {
+        let pinned = self.pin();
+        let done = loop {
+            let Some(found) = self.find_slot(at, &pinned) else { break Err(Lost::Gone) };
+            let Some(stamp) = issued_stamp(&found, token) else { break Err(Lost::Gone) };
+            if let Some(done) =
+                self.release_found(&found, at.hash(), stamp, self.clock.now(), &pinned)
+            {
+                break done;
+            }
+        };
+        self.count_release(done)
     }
 }
 

@@ -221,7 +221,7 @@ impl<K: Key> Shard<K> {
         let mut queues = self.queues.lock();
         let Some(first) = queues.first(slot.identity(), orphan) else {
             let next = match ending {
-                Some(cause) => word.vacated(time.min(word.tick()), cause),
+                Some(cause) => slot.ended(word, time, cause),
                 None => word.unwaited(),
             };
             return slot

@@ -127,6 +127,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 || self.shard(id.hash).find_identity(id.hash, identity, &self.ctx(now, &pinned));
             let in_place = last_seen.and_then(|at| self.find_in_place(identity, at, &pinned));
             let found = in_place.or_else(search).ok_or(Lost::Gone)?;
+            // Otherwise the release would bury a copy that has missed its holder.
+            Self::record_holder_late(found.slot, found.word, id);
             if let Some(done) = self.release_found(&found, id.hash, id.stamp(), now, &pinned) {
                 return done;
             }
@@ -186,7 +188,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         }
         // Before the CAS, as cloning the key may panic.
         let report = self.events.report(page, index, word, EndCause::of(cause), now, pinned);
-        slot.transition(word, word.vacated(page.time(now).min(word.tick()), cause)).ok()?;
+        slot.transition(word, slot.ended(word, page.time(now), cause)).ok()?;
         if let Some(ended) = report {
             self.events.emit(ended, now, pinned);
         }

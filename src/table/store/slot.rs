@@ -12,7 +12,7 @@ use crate::key::KeyCell;
 use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
 use crate::table::store::cloning::cloning;
 use crate::table::store::hash::Hash;
-use crate::table::store::word::{self, State, Word};
+use crate::table::store::word::{self, Cause, State, Word};
 
 /// It takes 24 bytes and the key, so two slots of a `u64` table share a cache line.
 #[repr(C)]
@@ -228,10 +228,22 @@ impl<K> Slot<K> {
     /// Returns whether the last winner has stored its id, so that the next one may store its own (invariant P8).
     ///
     /// If the lease was released, that is certain without a look at the field: a winner stores its id before it returns
-    /// the handle by which the lease is released.
+    /// the handle by which the lease is released. A release without a handle [checks the field](Self::ended).
     #[inline]
     pub(crate) fn is_recording_over(&self, word: Word) -> bool {
         word.is_released() || self.is_holder_recorded(word)
+    }
+
+    /// Returns the word that ends a lease at the page's `time`.
+    ///
+    /// A released word tells the next winner that the last one has stored its id. But `inspect` shows a token before
+    /// that store, so a release by key can overtake it. Such a release buries the slot (invariant P8).
+    #[inline]
+    pub(crate) fn ended(&self, lease: Word, time: u64, cause: Cause) -> Word {
+        if cause == Cause::Released && !self.is_holder_recorded(lease) {
+            return lease.buried(time, Some(cause));
+        }
+        lease.vacated(time.min(lease.tick()), cause)
     }
 
     /// Returns the holder of the lease of `stamp`; `None` if its winner has not stored its id yet.
