@@ -1,21 +1,28 @@
 //! Threads own partitions in a `LeaseTable`, and a supervisor reassigns those of a worker that fails. `docs/table.md` quotes it.
 //!
 //! One worker panics. Another hangs, and resumes after it was replaced. Each record must still be stored exactly once.
+//! `cargo test --example table` runs the supervisor beside other users of the table, and with workers that fail to start.
 
+#[cfg(test)]
+#[path = "table/tests.rs"]
+mod tests;
+
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::{self, Receiver, Sender, TryRecvError};
-use std::thread;
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use leasehold::Fenced;
-use leasehold::table::{Grant, HolderId, LeaseGuard, LeaseTable};
+use leasehold::table::{Grant, HolderId, LeaseGuard, LeaseTable, TryAcquireError};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
 const WORKERS: usize = 4;
 const PARTITIONS: usize = 8;
 const TERM: Duration = Duration::from_millis(500);
+const FIRST_TERM: Duration = Duration::from_secs(2); // Covers a worker's startup.
 const POLL: Duration = Duration::from_millis(10);
 
 #[derive(Default)]
@@ -26,12 +33,14 @@ struct Shared {
 }
 
 fn work(shared: &Shared, inbox: &Receiver<(usize, Grant)>) -> Result<(), Error> {
+    start_up(shared); // Your setup, such as opening a connection.
     let mut owned = Vec::new(); // A return or a panic drops the guards, which releases the leases.
     loop {
         match inbox.try_recv() {
             Ok((partition, grant)) => {
                 let lease = LeaseGuard::from_grant(&shared.table, grant)?;
-                lease.renew(TERM)?; // The grant may have waited in the inbox for a round.
+                // Shorten the first term, which `renew` would not do.
+                shared.table.set_term(&partition, lease.token(), TERM)?;
                 owned.push((partition, lease));
                 continue;
             }
@@ -51,48 +60,60 @@ fn work(shared: &Shared, inbox: &Receiver<(usize, Grant)>) -> Result<(), Error> 
 
 struct Worker {
     id: HolderId,
+    thread: JoinHandle<()>,
     sender: Sender<(usize, Grant)>,
+    grants: HashMap<usize, Grant>,
 }
 
 impl Worker {
     fn spawn(shared: Arc<Shared>) -> Self {
         let id = HolderId::mint();
         let (sender, inbox) = mpsc::channel();
-        thread::spawn(move || {
+        let thread = thread::spawn(move || {
             if let Err(error) = work(&shared, &inbox) {
                 eprintln!("worker {id} stopped: {error}");
             }
         });
-        Self { id, sender }
+        Self { id, thread, sender, grants: HashMap::new() }
     }
 
-    fn assign(&self, shared: &Shared, partition: usize) -> Result<HolderId, Error> {
-        let grant = shared.table.try_acquire(&partition, self.id, TERM)?.into_grant();
-        _ = self.sender.send((partition, grant)); // If the worker is dead, the lease expires.
-        Ok(self.id)
+    fn assign(&mut self, shared: &Shared, partition: usize) -> Result<(), Error> {
+        let grant = match shared.table.try_acquire(&partition, self.id, FIRST_TERM) {
+            Ok(lease) => lease.into_grant(),
+            Err(TryAcquireError::Held(_) | TryAcquireError::Closed) => return Ok(()),
+            Err(error) => return Err(error.into()),
+        };
+        self.grants.insert(partition, grant);
+        _ = self.sender.send((partition, grant)); // The next poll finds a dead worker.
+        Ok(())
     }
 }
 
 fn supervise(shared: &Arc<Shared>) -> Result<(), Error> {
-    let mut ends = shared.table.subscribe(PARTITIONS)?; // Also starts the sweeper.
     let mut workers = Vec::from_iter((0..WORKERS).map(|_| Worker::spawn(shared.clone())));
-    let mut owners = Vec::new();
-    for partition in 0..PARTITIONS {
-        owners.push(workers[partition % WORKERS].assign(shared, partition)?);
-    }
-    while !shared.stop.load(Relaxed) {
-        assert_eq!(ends.lost(), 0, "the subscription has overflowed");
-        let Ok(end) = ends.recv_timeout(POLL) else { continue };
-        eprintln!("the lease on partition {} has ended: {}", end.key, end.cause);
-
-        // Replace a worker only for the first of its leases that ends.
-        let worker = &mut workers[end.key % WORKERS];
-        if worker.id == owners[end.key] {
-            *worker = Worker::spawn(shared.clone());
+    while !shared.stop.load(Relaxed) && !shared.table.is_closed() {
+        for partition in 0..PARTITIONS {
+            let worker = &mut workers[partition % WORKERS];
+            let is_free = shared.table.inspect(&partition).is_none();
+            let has_lost_it = is_free && worker.grants.remove(&partition).is_some();
+            if has_lost_it || worker.thread.is_finished() {
+                for grant in worker.grants.values() {
+                    _ = shared.table.release(*grant); // Never ends another holder's lease.
+                }
+                *worker = Worker::spawn(shared.clone());
+            }
+            if is_free {
+                worker.assign(shared, partition)?;
+            }
         }
-        owners[end.key] = worker.assign(shared, end.key)?;
+        thread::sleep(POLL);
     }
     Ok(())
+}
+
+fn start_up(_shared: &Shared) {
+    #[cfg(test)]
+    tests::start_up(_shared);
 }
 
 /// The offset at which partition 0 hangs and partition 1 panics, once each.

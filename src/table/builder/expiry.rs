@@ -18,8 +18,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
     /// long](EndEvent::held_for) a lease was held. If `causes` omits `Released`, subscriptions add no cost to a
     /// release.
     ///
-    /// A [supervisor](crate::docs::table#supervising) needs `Released` as well as `Expired`: a worker that panics drops
-    /// its guard, which releases the lease.
+    /// A supervisor that [reads events](crate::docs::table#subscriptions) needs `Released` as well as `Expired`: a worker
+    /// that panics drops its guard, which releases the lease.
     ///
     /// # Example
     ///

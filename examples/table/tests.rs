@@ -1,0 +1,192 @@
+//! The clock is real, so an overloaded machine can expire any short lease. Each test therefore waits for progress, and
+//! tolerates further restarts. A lease that must not expire lasts an hour.
+
+use std::sync::Mutex;
+
+use leasehold::Token;
+use leasehold::table::{Revoke, TableId};
+
+use super::*;
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+type Startup = Arc<dyn Fn() + Send + Sync>;
+
+/// What the workers of each table do first. The last entry for a table applies.
+static STARTUPS: Mutex<Vec<(TableId, Startup)>> = Mutex::new(Vec::new());
+
+pub(super) fn start_up(shared: &Shared) {
+    let entry = STARTUPS.lock().unwrap().iter().rfind(|(id, _)| *id == shared.table.id()).cloned();
+    if let Some((_, startup)) = entry {
+        startup();
+    }
+}
+
+/// Returns a new state, and turns off the faults that `main` shows.
+fn new_shared() -> Arc<Shared> {
+    HAS_HUNG.store(true, Relaxed);
+    HAS_PANICKED.store(true, Relaxed);
+    Arc::default()
+}
+
+struct Service {
+    shared: Arc<Shared>,
+    supervisor: JoinHandle<Result<(), Error>>,
+}
+
+impl Service {
+    fn with_startup(startup: impl Fn() + Send + Sync + 'static) -> Self {
+        let shared = new_shared();
+        STARTUPS.lock().unwrap().push((shared.table.id(), Arc::new(startup)));
+        let supervisor = thread::spawn({
+            let shared = shared.clone();
+            move || supervise(&shared)
+        });
+        Self { shared, supervisor }
+    }
+
+    fn running() -> Self {
+        let service = Self::with_startup(|| {});
+        service.expect_progress(0..PARTITIONS);
+        service
+    }
+
+    /// Starts workers that hang before they read their grants, which last an hour. They panic when the returned sender
+    /// is dropped. Their successors are healthy.
+    fn with_hung_workers() -> (Self, Sender<()>) {
+        let (hang, resume) = mpsc::channel();
+        let resume = Mutex::new(resume);
+        let (has_started, starts) = mpsc::channel();
+        let service = Self::with_startup(move || {
+            _ = has_started.send(());
+            _ = resume.lock().unwrap().recv();
+            std::panic::resume_unwind(Box::new("a panic that prints nothing"));
+        });
+        assert_eq!(starts.iter().take(WORKERS).count(), WORKERS);
+
+        let table = &service.shared.table;
+        let extend = |key| table.renew_by_key(&key, table.inspect(&key)?.token, HOUR).ok();
+        wait_until("all grants are extended", || (0..PARTITIONS).all(|key| extend(key).is_some()));
+        STARTUPS.lock().unwrap().push((table.id(), Arc::new(|| {})));
+        (service, hang)
+    }
+
+    /// Waits until each of these partitions has stored more records.
+    fn expect_progress(&self, partitions: impl IntoIterator<Item = usize>) {
+        for partition in partitions {
+            let len = || self.shared.logs[partition].read(Vec::len);
+            // The first record may be a late write of the previous owner.
+            let target = len() + 2;
+            wait_until(&format!("partition {partition} makes progress"), || {
+                assert!(!self.supervisor.is_finished(), "the supervisor has ended");
+                len() >= target
+            });
+        }
+    }
+
+    fn stop(self) {
+        self.shared.stop.store(true, Relaxed);
+        self.expect_end();
+    }
+
+    /// Waits for all threads, and checks that each record was stored once.
+    fn expect_end(self) {
+        wait_until("all threads have ended", || Arc::strong_count(&self.shared) == 1);
+        self.supervisor.join().unwrap().unwrap();
+        for log in &self.shared.logs {
+            for (offset, record) in log.read(Vec::clone).into_iter().enumerate() {
+                assert_eq!(record, format!("record {offset}"));
+            }
+        }
+    }
+}
+
+#[test]
+fn an_operator_can_hold_a_partition_and_return_it() {
+    let service = Service::running();
+    let table = &service.shared.table;
+    let lease = loop {
+        _ = table.revoke(&0, Revoke::Now);
+        // The supervisor can win this race.
+        if let Ok(lease) = table.try_acquire(&0, HolderId::mint(), HOUR) {
+            break lease;
+        }
+    };
+    service.expect_progress(1..PARTITIONS);
+    lease.release().expect("the supervisor leaves this lease alone");
+    service.expect_progress(0..PARTITIONS);
+    service.stop();
+}
+
+#[test]
+fn other_code_can_lease_keys_that_are_not_partitions() {
+    let service = Service::running();
+    for key in PARTITIONS..PARTITIONS * 10 {
+        drop(service.shared.table.try_acquire(&key, HolderId::mint(), HOUR).unwrap());
+    }
+    service.expect_progress(0..PARTITIONS);
+    service.stop();
+}
+
+#[test]
+fn a_worker_can_take_more_than_a_term_to_start() {
+    let service = Service::with_startup(|| thread::sleep(TERM + TERM / 4));
+    service.expect_progress(0..PARTITIONS);
+    service.stop();
+}
+
+#[test]
+fn closing_the_table_ends_the_supervisor_and_the_workers() {
+    let service = Service::running();
+    service.shared.table.close();
+    service.expect_end();
+}
+
+#[test]
+fn the_highest_token_fences_off_a_worker_of_a_closed_table() {
+    let shared = new_shared();
+    let lease = shared.table.try_acquire(&0, HolderId::mint(), HOUR).unwrap();
+    shared.table.close();
+    shared.logs[0].write(Token::new(u64::MAX).unwrap(), |_| {}).unwrap();
+    assert!(shared.logs[0].write(lease.token(), |_| {}).is_err());
+}
+
+#[test]
+fn a_worker_shortens_its_first_term() {
+    let shared = new_shared();
+    let worker = Worker::spawn(shared.clone());
+    let grant = shared.table.try_acquire(&0, worker.id, HOUR).unwrap().into_grant();
+    worker.sender.send((0, grant)).unwrap();
+    wait_until("a hang would be detected within a term", || {
+        shared.table.inspect(&0).is_none_or(|lease| lease.remaining <= TERM)
+    });
+}
+
+#[test]
+fn the_unread_grants_of_a_dead_worker_need_not_expire() {
+    let (service, hang) = Service::with_hung_workers();
+    drop(hang);
+    service.expect_progress(0..PARTITIONS);
+    service.stop();
+}
+
+#[test]
+fn the_unread_grants_of_a_replaced_worker_need_not_expire() {
+    let (service, hang) = Service::with_hung_workers();
+    _ = service.shared.table.revoke(&0, Revoke::Now);
+    service.expect_progress((0..PARTITIONS).step_by(WORKERS));
+    drop(hang);
+    service.stop();
+}
+
+/// Both can happen between the supervisor's `inspect` and its request.
+#[test]
+fn an_assignment_skips_a_held_key_and_a_closed_table() {
+    let shared = new_shared();
+    let mut worker = Worker::spawn(shared.clone());
+    let _lease = shared.table.try_acquire(&0, HolderId::mint(), HOUR).unwrap();
+    worker.assign(&shared, 0).unwrap();
+    shared.table.close();
+    worker.assign(&shared, 1).unwrap();
+    assert!(worker.grants.is_empty());
+}
