@@ -399,7 +399,8 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     }
 
     /// Closes the queue to new items. Workers continue until every item is finished or buried, and then their requests
-    /// fail with [`NextError::Closed`](super::NextError::Closed).
+    /// fail with [`NextError::Closed`](super::NextError::Closed). They also wait for delayed items, such as a job that
+    /// has called `retry_in`.
     ///
     /// To finish a backlog in a way that also works on PostgreSQL, use [`until_empty`](super::Next::until_empty).
     ///

@@ -89,8 +89,12 @@ impl<T, K> Job<T, K> {
     /// hangs gets the usual backoff. Of several calls the last one counts, even if its `error` is discarded.
     ///
     /// Any delay is valid. With zero, the job goes behind the ready ones. With [`Duration::MAX`], it stays delayed until
-    /// you remove or rerun it. The rest of its ordering group waits for it, and so does
-    /// [`until_empty`](super::Runner::until_empty). So cap a delay that comes from a server that you do not trust.
+    /// you remove or rerun it. The rest of its ordering group waits for it, and so do
+    /// [`until_empty`](super::Runner::until_empty) and the workers of a closed in-process queue. So cap a delay that comes
+    /// from a server that you do not trust.
+    ///
+    /// On PostgreSQL, also give the delay a minimum. Attempts do not count while the database cannot write, so a job with
+    /// no delay then runs in a tight loop.
     ///
     /// # Example
     ///
