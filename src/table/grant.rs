@@ -18,6 +18,9 @@ use crate::table::store::word::State;
 /// Dropping a grant does not release its lease. Call [`LeaseTable::release`], convert it with
 /// [`LeaseGuard::from_grant`], or let it expire. A grant may outlive its table.
 ///
+/// One grant can make any number of valid guards. They share one token, so they do not exclude each other, and dropping
+/// any of them ends the lease.
+///
 /// [`LeaseTable::release`]: crate::table::LeaseTable::release
 /// [`LeaseGuard::from_grant`]: crate::table::LeaseGuard::from_grant
 ///

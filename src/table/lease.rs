@@ -49,8 +49,10 @@ pub enum Status {
 /// If the guard is leaked ([`core::mem::forget`]), the lease expires at its deadline. Dropping an expired guard does
 /// not affect the next holder's lease.
 ///
-/// All methods take `&self`, and the guard is `Sync`: one thread may renew the lease while another works under it. The
-/// methods are lock-free and never block, with one exception. If a request
+/// The guard is `Sync`, so threads can share it. But renew from the work itself: a heartbeat thread would keep the lease
+/// of a hung worker.
+///
+/// The methods are lock-free and never block, with one exception. If a request
 /// [waits](crate::docs::holding#waiting-for-a-lease) for the resource, releasing or dropping the guard takes the lock
 /// of the shard's queues, and wakes the next waiter.
 ///

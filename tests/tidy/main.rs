@@ -370,7 +370,7 @@ fn unresolved_links(document: &Source) -> Vec<String> {
 fn relative_links_resolve() {
     assert_none(documents().flat_map(|document| unresolved_links(&document)).collect());
     let count = |text| unresolved_links(&Source::of("docs/guide.md", text)).len();
-    assert_eq!(count("[a](#fencing), [b](../README.md)\n[c]: guide.md#low-level-api"), 0);
+    assert_eq!(count("[a](#fencing), [b](../README.md)\n[c]: guide.md#the-fast-path"), 0);
     assert_eq!(count("[a](#nothing), [b](README.md)\n[c]: limits.md#fencing"), 3);
 }
 

@@ -62,6 +62,8 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> LeasesBuilder<K, 
     /// Starts no thread, and leaves its work to [`Leases::sweep`] (default: a thread that all leases share).
     ///
     /// Timers then keep [idle leases](crate::docs::holding#idle-leases), so sweep at least three times per term.
+    /// Their tasks are not probed, even on the real clock. So a pending `renew_until` or `acquire_all` that is never
+    /// woken, polled or dropped **keeps its keys forever**.
     pub fn sweep_by_hand(self) -> Self {
         Self(self.0.sweep_by_hand())
     }

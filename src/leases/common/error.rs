@@ -173,7 +173,7 @@ impl fmt::Display for Cause {
 
 /// The error of using a lease that has ended or is being revoked. The holder must stop its work.
 ///
-/// The message names the holder and the token, so log the [key](crate::Lease::key) with it. The low-level API has its
+/// The message names the holder and the token, so log the [key](crate::Lease::key) with it. The lease table has its
 /// own error, [`table::Lost`](crate::table::Lost).
 ///
 /// # Example

@@ -89,6 +89,9 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
     /// Disables the sweeper thread, so you must call [`sweep`](crate::table::LeaseTable::sweep) yourself. Waiters,
     /// subscriptions and the listener depend on those sweeps.
     ///
+    /// [`Leases`](crate::Leases) on such a table send no [probes](crate::docs::holding#idle-leases), even on the real
+    /// clock. So a pending `renew_until` or `acquire_all` that is never woken, polled or dropped keeps its keys forever.
+    ///
     /// # Example
     ///
     /// ```

@@ -185,8 +185,9 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// Ends expired leases and reports them, and evicts resources that were idle for longer than the
     /// [retention](crate::table::Builder::retention).
     ///
-    /// Call this in a loop if the table is [swept by hand](crate::table::Builder::sweep_by_hand). Otherwise a
-    /// background thread does it.
+    /// Call this in a loop if the table is [swept by hand](crate::table::Builder::sweep_by_hand). Other tables are
+    /// swept in the background once their [sweeper](crate::docs::table#the-sweeper) has started. A plain
+    /// `LeaseTable::new()` has none, and its leases expire without sweeps.
     ///
     /// A call visits at most `budget` pages, but at least 1, most overdue first. A page has up to 48 leases, and a
     /// visit takes a few microseconds, excluding the listener. Every call fires all timers that are due. If many
@@ -209,12 +210,20 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// Subscribes to an event for each lease that ends from now on, buffering up to `capacity` of them.
     ///
     /// The first subscription scans every slot of the table, and starts the [sweeper](crate::table::Builder::sweeper)'s
-    /// thread, so that expired leases are reported in time. While there are subscriptions, each release is slower, as
-    /// it is reported. To leave releases out, see [`Builder::events`](crate::table::Builder::events).
+    /// thread, so that expired leases are reported in time. While there are subscriptions, each release is reported,
+    /// so a grant and release takes [several times as long](crate::docs::performance). To leave releases out, see
+    /// [`Builder::events`](crate::table::Builder::events).
+    ///
+    /// The whole buffer is allocated at once. While it is full, new events are dropped and
+    /// [counted](Subscription::lost).
     ///
     /// # Errors
     ///
     /// [`SubscribeError`]: the capacity is 0, or the thread could not be started.
+    ///
+    /// # Panics
+    ///
+    /// If the buffer would exceed `isize::MAX` bytes, as with a capacity of `usize::MAX`.
     ///
     /// # Example
     ///
