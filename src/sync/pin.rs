@@ -74,9 +74,10 @@ impl<'t> Pinned<'t> {
     /// Protects an address while the thread's first hazard pointer is in use.
     #[inline(never)]
     fn protect_further(&self, address: *const ()) {
+        let Some(own) = self.own else { return self.protect_in_spare(address) };
         let held = self.held.get();
         let mut free = None;
-        for (index, hazard) in self.own.into_iter().flatten().enumerate() {
+        for (index, hazard) in own.iter().enumerate() {
             let bit = 1 << index;
             match hazard.own_address() {
                 // A retry on the same page needs no second hazard pointer.
@@ -119,9 +120,11 @@ impl<'t> Pinned<'t> {
     fn clear_each(&mut self) {
         let held = self.held.get();
         self.held.set(held & EXTRAS);
-        for (index, hazard) in self.own.into_iter().flatten().enumerate() {
-            if held & 1 << index != 0 {
-                hazard.clear();
+        if let Some(own) = self.own {
+            for (index, hazard) in own.iter().enumerate() {
+                if held & 1 << index != 0 {
+                    hazard.clear();
+                }
             }
         }
         if let Some(overflow) = self.overflow.get_mut() {
@@ -132,9 +135,13 @@ impl<'t> Pinned<'t> {
         }
     }
 
-    /// Ends a pin that has more than its thread's first hazard pointer.
+    /// Ends a pin that has anything but exactly its thread's first hazard pointer.
     #[inline(never)]
     fn end_slow(&mut self) {
+        // A pin that continues a peek usually has nothing.
+        if self.held.get() == 0 {
+            return;
+        }
         self.clear_each();
         // The wakers run last. If one panics, the others still run.
         drop((self.wake.take(), self.overflow.take()));

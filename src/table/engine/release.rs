@@ -123,10 +123,13 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let pinned = self.pin();
         loop {
             let now = self.clock.now();
-            let search =
-                || self.shard(id.hash).find_identity(id.hash, identity, &self.ctx(now, &pinned));
-            let in_place = last_seen.and_then(|at| self.find_in_place(identity, at, &pinned));
-            let found = in_place.or_else(search).ok_or(Lost::Gone)?;
+            let found = match last_seen.and_then(|at| self.find_in_place(identity, at, &pinned)) {
+                Some(found) => found,
+                None => {
+                    let ctx = self.ctx(now, &pinned);
+                    self.shard(id.hash).find_identity(id.hash, identity, &ctx).ok_or(Lost::Gone)?
+                }
+            };
             // Otherwise the release would bury a copy that has missed its holder.
             Self::record_holder_late(found.slot, found.word, id);
             if let Some(done) = self.release_found(&found, id.hash, id.stamp(), now, &pinned) {

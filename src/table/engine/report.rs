@@ -92,7 +92,11 @@ impl<K> Hub<K> {
         let deadline = page.clock_tick(word.tick());
         let expired = cause == EndCause::Expired;
         let end = if expired { deadline } else { now };
-        let late = if expired { now.saturating_sub(deadline) } else { 0 };
+        let late = if expired {
+            self.rate.duration_floor(now.saturating_sub(deadline))
+        } else {
+            Duration::ZERO
+        };
         EndEvent {
             key,
             // A sink takes the holder for the id of a value, which a mere reservation does not own.
@@ -100,7 +104,7 @@ impl<K> Hub<K> {
             token: slot::token(slot.identity(), word.stamp()),
             cause,
             held_for: self.held_for(page, index, word, end),
-            late: self.rate.duration_floor(late),
+            late,
         }
     }
 

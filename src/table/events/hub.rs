@@ -7,6 +7,7 @@ use core::cmp::Reverse;
 use core::ptr::{self, NonNull};
 use core::task::Waker;
 use core::time::Duration;
+use std::borrow::Cow;
 
 use crate::clock::TickRate;
 use crate::counters::stripes::Stripes;
@@ -334,7 +335,7 @@ impl<K> Hub<K> {
     where
         K: Clone,
     {
-        self.post(&ended, pinned);
+        let Some(ended) = self.post(ended, pinned) else { return };
         if self.listener.is_some() {
             self.queue.push(ended);
             // SeqCst: pairs with the fence in `queued`. The report is in the queue before it, and the alarm is looked
@@ -346,18 +347,32 @@ impl<K> Hub<K> {
         }
     }
 
-    /// Passes a report to each recipient that selects its cause.
-    fn post(&self, ended: &EndEvent<K>, pinned: &Pinned)
+    /// Passes a report to each recipient that selects its cause. The last one gets the report itself, and the others
+    /// clones. Returns the report if the listener needs it, or nobody does.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    fn post(&self, ended: EndEvent<K>, pinned: &Pinned) -> Option<EndEvent<K>>
     where
         K: Clone,
     {
-        let mut is_read = self.listener.is_some();
+        // Each recipient is served once the next one is known.
+        let mut last = None;
         for recipient in self.recipients(pinned) {
-            is_read |= recipient.post(ended, pinned);
+            if recipient.wants(ended.cause) {
+                if let Some(previous) = last.replace(recipient) {
+                    previous.post(Cow::Borrowed(&ended), pinned);
+                }
+            }
         }
-        if !is_read {
-            self.narrow_reports(pinned);
+        match (last, &self.listener) {
+            (Some(last), None) => {
+                last.post(Cow::Owned(ended), pinned);
+                return None;
+            }
+            (Some(last), Some(_)) => last.post(Cow::Borrowed(&ended), pinned),
+            (None, None) => self.narrow_reports(pinned),
+            (None, Some(_)) => {}
         }
+        Some(ended)
     }
 
     /// Returns all recipients, also those that were dropped since the last one was added.
@@ -401,7 +416,11 @@ impl<K> Hub<K> {
     {
         Self::sort_by_deadline(ended);
         let pinned = stripes.pin();
-        ended.iter().for_each(|ended| self.post(ended, &pinned));
+        // This reuses the allocation.
+        *ended = core::mem::take(ended)
+            .into_iter()
+            .filter_map(|ended| self.post(ended, &pinned))
+            .collect();
         drop(pinned);
         ended.drain(..).map(|ended| u64::from(!self.call(ended))).sum()
     }

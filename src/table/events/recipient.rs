@@ -2,6 +2,7 @@
 
 #[cfg(feature = "tracing")]
 use core::task::Waker;
+use std::borrow::Cow;
 
 use crate::sync::panics::catch;
 use crate::sync::pin::Pinned;
@@ -9,7 +10,7 @@ use crate::sync::std_arc::Weak;
 use crate::sync::wake::WakeOnDrop;
 #[cfg(feature = "tracing")]
 use crate::sync::wake::weak_waker;
-use crate::table::events::ended::{Causes, EndEvent};
+use crate::table::events::ended::{Causes, EndCause, EndEvent};
 use crate::table::events::subscription::Mailbox;
 
 /// Handles a report on the thread that made it, once that has unpinned. So it needs no buffer and no lock.
@@ -69,33 +70,37 @@ impl<K> Recipient<K> {
         }
     }
 
-    /// Passes on a report, and returns whether the recipient wanted it. If the key panics, only this one loses it.
-    pub(super) fn post(&self, ended: &EndEvent<K>, pinned: &Pinned) -> bool
+    /// Returns whether the recipient is alive, and selects a cause.
+    #[inline]
+    pub(super) fn wants(&self, cause: EndCause) -> bool {
+        self.causes().contains(cause) && self.is_alive()
+    }
+
+    /// Passes on a report, which is cloned if it is borrowed. If the key panics, only this recipient loses it.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(super) fn post(&self, ended: Cow<'_, EndEvent<K>>, pinned: &Pinned)
     where
         K: Clone,
     {
-        if !self.causes().contains(ended.cause) {
-            return false;
-        }
         match self {
             Self::Mailbox(mailbox, _) => {
                 // If the subscription is dropped from here on, this thread frees the mailbox.
-                let Some(mailbox) = mailbox.upgrade() else { return false };
-                match catch(|| mailbox.post(ended.clone())) {
+                let Some(mailbox) = mailbox.upgrade() else {
+                    catch(|| drop(ended));
+                    return;
+                };
+                match catch(|| mailbox.post(ended.into_owned())) {
                     Some(Some(reader)) => pinned.wake_later(reader),
                     Some(None) => {}
                     None => mailbox.count_lost(),
                 }
             }
             #[cfg(feature = "tracing")]
-            Self::Observer { .. } if !self.is_alive() => return false,
-            #[cfg(feature = "tracing")]
             Self::Observer { observer, defer, .. } => {
-                if let Some(ended) = catch(|| ended.clone()) {
+                if let Some(ended) = catch(|| ended.into_owned()) {
                     pinned.wake_in_order(WakeOnDrop::new(defer(observer.clone(), ended)));
                 }
             }
         }
-        true
     }
 }
