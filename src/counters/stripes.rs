@@ -8,7 +8,7 @@ use crossbeam_utils::CachePadded;
 use crate::clock::TickRate;
 use crate::counters::measures::{Measure, Measures};
 use crate::sync::atomic;
-use crate::sync::hazard::sticky::{Idle, StickyHazard};
+use crate::sync::hazard::sticky::{Idle, StickyHazard, Unconfirmed};
 use crate::sync::hazard::{Hazard, Protected, SpareHazards};
 use crate::sync::per_thread::PerThread;
 use crate::sync::pin::{OwnHazards, Pinned};
@@ -167,6 +167,26 @@ impl Stripes {
     ) -> Option<Peek<'_>> {
         let stripe = self.mine()?;
         if stripe.peeking.try_begin(page, floor) { Some(Peek(stripe)) } else { None }
+    }
+
+    /// Begins a peek whose hazard pointer is always fenced. `link` announces a page, and returns it only if the directory
+    /// then still leads there. Returns `None` if it does not, and as [`begin_peek`](Self::begin_peek) does.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(crate) fn begin_linked_peek<P>(
+        &self,
+        link: impl FnOnce(&Unconfirmed<'_>) -> Option<P>,
+    ) -> Option<(P, Peek<'_>)> {
+        let stripe = self.mine()?;
+        let hazard = stripe.peeking.try_take()?;
+        let page = link(&hazard)?;
+        hazard.confirm();
+        Some((page, Peek(stripe)))
+    }
+
+    /// Returns where the thread of a peek counts.
+    #[inline(always)]
+    pub(crate) fn tally_of<'a>(&'a self, peek: &Peek<'a>) -> Tally<'a> {
+        Tally { stripes: self, own: Some(peek.0) }
     }
 
     /// Moves the calling thread's hazard pointer off the page of its latest peek.

@@ -1,7 +1,7 @@
 //! The bounds of a key, and the cell in which a slot stores one.
 //!
-//! A key is read under a pin, so that its page cannot begin another life meanwhile. But a pin costs as much as a grant.
-//! So a 64-bit integer, the most common key, is stored as an atomic, and can be *peeked at* without a pin. The result
+//! A key is read under a fenced hazard pointer, so that its page cannot begin another life meanwhile. A 64-bit integer,
+//! the most common key, needs no such fence. It is stored as an atomic, and can be *peeked at* at any time. The result
 //! may be of another life of the page. It is a valid integer in any case, and the caller finds out by the slot's word
 //! whether it counts.
 

@@ -316,7 +316,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
         Q: Hash + Eq + ?Sized,
     {
         let (at, ticks) = (self.engine.locate(key), self.engine.renewal_ticks(term)?);
-        self.engine.renew_by_key_pinned(at, token, ticks, RenewalKind::Extend)
+        self.engine.renew_by_key(at, token, ticks)
     }
 
     /// Sets a lease's deadline to `term` from now, even if that is earlier than before. The token stays the same.

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The lowest bit is set while it is active. That bit changes without a fence, so each scan [chooses](Idle) whether it
-//! relies on it.
+//! relies on it. A use that every scan must find [always fences](StickyHazard::try_take).
 
 use super::{Hazard, Protected};
 use crate::sync::atomic::{AtomicU64, Ordering};
@@ -59,7 +59,14 @@ impl StickyHazard {
         true
     }
 
-    /// Ends the use that [`try_begin`](Self::try_begin) has begun, and keeps its address.
+    /// Prepares a use that the caller confirms by a link, as for a plain hazard pointer. Returns `None` if an earlier use
+    /// has not ended.
+    #[inline(always)]
+    pub(crate) fn try_take(&self) -> Option<Unconfirmed<'_>> {
+        if self.0.own_address().addr() & ACTIVE == 0 { Some(Unconfirmed(&self.0)) } else { None }
+    }
+
+    /// Ends the current use, and keeps its address.
     #[inline(always)]
     pub(crate) fn end(&self) {
         let idle = self.0.own_address().wrapping_byte_sub(ACTIVE);
@@ -82,5 +89,32 @@ impl StickyHazard {
         let other = core::ptr::without_provenance_mut(2 * ACTIVE);
         // Release: as in `end`.
         self.0.0.store(other, Ordering::Release);
+    }
+}
+
+/// A use whose address has not been found linked yet.
+pub(crate) struct Unconfirmed<'a>(&'a Hazard);
+
+impl Unconfirmed<'_> {
+    /// Announces an even address as active. This fences even if the hazard pointer is idle there, as a scan with
+    /// [`Idle::Ignored`] must find it too.
+    #[inline(always)]
+    pub(crate) fn protect(&self, address: *const ()) {
+        self.0.protect(address.wrapping_byte_add(ACTIVE));
+    }
+
+    /// Keeps the announced address until [`StickyHazard::end`]. Later uses skip their fence, so the confirming load must
+    /// give them the guarantee of the witness in [`StickyHazard::try_begin`].
+    #[inline(always)]
+    pub(crate) fn confirm(self) {
+        core::mem::forget(self);
+    }
+}
+
+impl Drop for Unconfirmed<'_> {
+    #[inline(always)]
+    fn drop(&mut self) {
+        // Not left idle, as the next use of this address would take it for confirmed.
+        self.0.clear();
     }
 }

@@ -2,11 +2,11 @@
 //!
 //! A call goes down the list until one way has an answer:
 //!
-//! 1. [`acquire`](Engine::acquire), [`acquire_at`](Engine::acquire_at): look at the slot without a pin. If it is
-//!    vacant, or has a valid lease of any holder, that is the answer. A new key is [inserted](Engine::grant_new) with its
-//!    lease.
-//! 2. [`acquire_pinned`](Engine::acquire_pinned): pin the page, search it, and grant a vacant slot. A new key is
-//!    inserted where that search ended ([`find_or_insert_once`](Engine::find_or_insert_once)).
+//! 1. [`acquire`](Engine::acquire), [`acquire_at`](Engine::acquire_at): find the slot in a peek, which is
+//!    [linked](super::linked) if it must compare keys that are not 64-bit integers. Grant a vacant slot, and reject a
+//!    request for a valid lease. A new integer is [inserted](Engine::grant_new) with its lease.
+//! 2. [`acquire_in`](Engine::acquire_in): search a protected page, and grant a vacant slot. A new key is inserted where
+//!    that search ended.
 //! 3. [`acquire_found`](Engine::acquire_found): the slot is there, but not simply vacant: [`grant`](Engine::grant)
 //!    decides.
 //! 4. [`acquire_slow`](Engine::acquire_slow): the page is full, or the slot has moved: replace pages, insert the key,
@@ -17,7 +17,7 @@ use core::hash::BuildHasher;
 use core::time::Duration;
 
 use crate::clock::Clock;
-use crate::counters::stripes::{Counter, Peek};
+use crate::counters::stripes::Peek;
 use crate::error::{ResourceError, TryAcquireError};
 use crate::id::HolderId;
 use crate::key::Key;
@@ -25,6 +25,7 @@ use crate::key::into_key::IntoKey;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::pin::Pinned;
 use crate::table::engine::insert::{NewKey, NoSlot};
+use crate::table::engine::linked::{LinkedPeek, PinnedPeek};
 use crate::table::engine::shard::Ctx;
 use crate::table::engine::state::Engine;
 use crate::table::store::cloning::cloning;
@@ -56,36 +57,113 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         for<'k> &'k Q: IntoKey<K>,
     {
         let hash = Hash::of(&self.hasher, key);
-        if !Slot::<K>::can_peek() {
-            let ticks = self.term_ticks(term)?;
-            return self.acquire_under_pin(hash, key, holder, ticks, None, lease);
+        if !Slot::<K>::has_integer_key() {
+            return self.acquire_linked(hash, key, holder, self.term_ticks(term)?, lease);
         }
-        let page = self.peek(hash);
+        let page = self.guess_page(hash);
         let ticks = self.term_ticks(term)?;
+        // Read here, the clock overlaps with the cache miss on the page.
         let request = Request { holder, ticks, now: self.clock.now() };
-        'peek: {
-            let Some(peek) = self.begin_peek(page) else { break 'peek };
-            // SAFETY: `can_peek` was checked above.
-            let Some((index, slot, word)) = (unsafe { page.peek(hash, key) }) else {
+        if let Some(peek) = self.begin_peek(page) {
+            // SAFETY: the key is an integer.
+            let Some((index, slot, word)) = (unsafe { page.search_integer(hash, key) }) else {
                 cold_path();
                 return self
                     .acquire_new(page, hash, key, (holder, ticks), request.now, peek)
                     .map(lease);
             };
             let found = SlotRef { page, slot, index, word };
-            if slot.is_grantable(word) {
-                if let Some(handle) = self.grant_peeked(found, hash, request, &peek) {
-                    return Ok(lease(handle));
-                }
-            } else if let Some(refusal) = self.refuse_peeked(found, request) {
-                return Err(self.refused(refusal, &peek));
+            if let Some(handle) = self.try_grant(found, hash, request, self.stripes.tally_of(&peek))
+            {
+                return Ok(lease(handle));
+            }
+            if let Some(held) = self.refuse_peeked(found, request, &peek) {
+                return Err(TryAcquireError::Held(held));
             }
         }
         cold_path();
         self.acquire_pinned(hash, key, holder, ticks, Some(request.now)).map(lease)
     }
 
-    /// Goes on from a peek that has missed the key. The parameters are not a [`Request`], as for
+    /// Does the work of [`acquire`](Self::acquire) for all keys but 64-bit integers.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    fn acquire_linked<Q, L>(
+        &self,
+        hash: Hash,
+        key: &Q,
+        holder: HolderId,
+        ticks: u64,
+        lease: impl FnOnce(Handle) -> L,
+    ) -> Result<L, TryAcquireError>
+    where
+        K: Borrow<Q>,
+        Q: std::hash::Hash + Eq + ?Sized,
+        for<'k> &'k Q: IntoKey<K>,
+    {
+        let Some(linked) = self.begin_linked_peek(hash) else {
+            cold_path();
+            return self.acquire_pinned(hash, key, holder, ticks, None).map(lease);
+        };
+        let Some(found) = linked.find(hash, key) else {
+            cold_path();
+            return self.acquire_linked_new(linked, hash, key, holder, ticks).map(lease);
+        };
+        // The term counts from after the key's `Eq`.
+        let request = Request { holder, ticks, now: self.clock.now() };
+        if let Some(handle) =
+            self.try_grant(found, hash, request, self.stripes.tally_of(linked.peek()))
+        {
+            return Ok(lease(handle));
+        }
+        if let Some(held) = self.refuse_peeked(found, request, linked.peek()) {
+            return Err(TryAcquireError::Held(held));
+        }
+        cold_path();
+        let at = (found.index, found.word);
+        self.acquire_linked_found(linked, at, hash, key, (holder, ticks), request.now).map(lease)
+    }
+
+    /// Continues a linked peek that has missed the key, in the same page.
+    #[inline(never)]
+    fn acquire_linked_new<Q>(
+        &self,
+        linked: LinkedPeek<'_, K>,
+        hash: Hash,
+        key: &Q,
+        holder: HolderId,
+        ticks: u64,
+    ) -> Result<Handle, TryAcquireError>
+    where
+        K: Borrow<Q>,
+        Q: std::hash::Hash + Eq + ?Sized,
+        for<'k> &'k Q: IntoKey<K>,
+    {
+        let PinnedPeek { linked, pinned } = &self.add_pin(linked);
+        self.acquire_in(linked.page(), hash, key, (holder, ticks), None, pinned)
+    }
+
+    /// Continues a linked peek from the slot that it has found, for example with a takeover.
+    #[inline(never)]
+    fn acquire_linked_found<Q>(
+        &self,
+        linked: LinkedPeek<'_, K>,
+        (index, word): (usize, Word),
+        hash: Hash,
+        key: &Q,
+        (holder, ticks): (HolderId, u64),
+        now: u64,
+    ) -> Result<Handle, TryAcquireError>
+    where
+        K: Borrow<Q>,
+        Q: std::hash::Hash + Eq + ?Sized,
+        for<'k> &'k Q: IntoKey<K>,
+    {
+        let PinnedPeek { linked, pinned } = &self.add_pin(linked);
+        let found = SlotRef::new(linked.page(), index, word);
+        self.acquire_found(&found, hash, key, Request { holder, ticks, now }, pinned)
+    }
+
+    /// Continues a peek that has missed an integer. The parameters are not a [`Request`], as for
     /// [`acquire_pinned`](Self::acquire_pinned).
     #[inline(never)]
     fn acquire_new<Q>(
@@ -110,10 +188,10 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         self.acquire_pinned(hash, key, holder, ticks, Some(now))
     }
 
-    /// Calls [`acquire_under_pin`](Self::acquire_under_pin) out of line. The parameters are not a [`Request`], so that
-    /// they stay in registers on the fast path, which does not call this.
+    /// Starts again under a pin. The parameters are not a [`Request`], so that they stay in registers on the fast path,
+    /// which does not call this.
     #[inline(never)]
-    pub(crate) fn acquire_pinned<Q>(
+    fn acquire_pinned<Q>(
         &self,
         hash: Hash,
         key: &Q,
@@ -126,43 +204,44 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         Q: std::hash::Hash + Eq + ?Sized,
         for<'k> &'k Q: IntoKey<K>,
     {
-        self.acquire_under_pin(hash, key, holder, ticks, now, core::convert::identity)
+        let pinned = self.pin();
+        self.acquire_in(self.page(hash, &pinned), hash, key, (holder, ticks), now, &pinned)
     }
 
-    /// Grants a resource by key, under a pin. This is the fast path of all keys but 64-bit integers.
-    #[inline]
-    fn acquire_under_pin<Q, L>(
+    /// Grants a resource by key, starting in its page, which the caller protects.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    fn acquire_in<Q>(
         &self,
+        page: &Page<K>,
         hash: Hash,
         key: &Q,
-        holder: HolderId,
-        ticks: u64,
+        (holder, ticks): (HolderId, u64),
         now: Option<u64>,
-        lease: impl FnOnce(Handle) -> L,
-    ) -> Result<L, TryAcquireError>
+        pinned: &Pinned,
+    ) -> Result<Handle, TryAcquireError>
     where
         K: Borrow<Q>,
         Q: std::hash::Hash + Eq + ?Sized,
         for<'k> &'k Q: IntoKey<K>,
     {
-        let pinned = self.pin();
-        let Some((found, now)) = self.find_or_insert_once(hash, key, now, &pinned) else {
-            return self.acquire_slow(hash, key, holder, ticks, &pinned).map(lease);
+        let Some((found, now)) = self.find_or_insert_once(page, hash, key, now, pinned) else {
+            return self.acquire_slow(hash, key, holder, ticks, pinned);
         };
         let request = Request { holder, ticks, now };
-        let Some(handle) = self.grant_pinned(found, hash, request) else {
-            return self.acquire_found(&{ found }, hash, key, request, &pinned).map(lease);
-        };
-        Ok(lease(handle))
+        match self.try_grant(found, hash, request, self.stripes.tally()) {
+            Some(handle) => Ok(handle),
+            None => self.acquire_found(&{ found }, hash, key, request, pinned),
+        }
     }
 
-    /// Finds a key, or inserts it where the search ended. Returns `None` if anything interferes.
+    /// Finds a key in its protected page, or inserts it where the search ended. Returns `None` if anything interferes.
     ///
     /// Also returns the time from which the term counts, which is after the key was compared and cloned. That takes no
     /// time for integers, so their callers have read the clock already.
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn find_or_insert_once<'g, Q>(
         &'g self,
+        page: &'g Page<K>,
         hash: Hash,
         key: &Q,
         now: Option<u64>,
@@ -175,7 +254,6 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     {
         let now = || now.unwrap_or_else(|| self.clock.now());
         let shard = self.shard(hash);
-        let page = self.page(hash, pinned);
         let seen = page.insertion();
         let miss = match page.search_to_insert(hash, key, pinned) {
             Ok((index, word)) => return Some((SlotRef::new(page, index, word), now())),
@@ -190,22 +268,6 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let new = NewKey { page, free, hash, key: cloning(|| key.into_key()), reserved };
         let now = now();
         Some((shard.try_insert(seen, new, key, &self.ctx(now, pinned))?, now))
-    }
-
-    /// Grants a slot that was found under a pin, if one CAS can.
-    #[inline(always)]
-    pub(super) fn grant_pinned(
-        &self,
-        found: SlotRef<'_, K>,
-        hash: Hash,
-        request: Request,
-    ) -> Option<Handle> {
-        if !found.slot.is_grantable(found.word) {
-            return None;
-        }
-        let won = self.grant_vacant(found, request)?;
-        self.stripes.add(Counter::Grant, 1);
-        Some(self.finish_grant(found, hash, won, request))
     }
 
     /// Goes on from a slot that is not simply vacant.
@@ -297,12 +359,13 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let identity = slot.identity();
         // Relaxed: only compared; see `CachedSlot`.
         if identity == cached.identity.load(Ordering::Relaxed) {
-            if slot.is_grantable(word) {
-                if let Some(handle) = self.grant_peeked(found, cached.hash, request, &peek) {
-                    return Ok(handle);
-                }
-            } else if let Some(refusal) = self.refuse_peeked(found, request) {
-                return Err(self.refused(refusal, &peek));
+            if let Some(handle) =
+                self.try_grant(found, cached.hash, request, self.stripes.tally_of(&peek))
+            {
+                return Ok(handle);
+            }
+            if let Some(held) = self.refuse_peeked(found, request, &peek) {
+                return Err(TryAcquireError::Held(held));
             }
         }
         drop(peek);

@@ -53,7 +53,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Finds the lease of a grant without a pin, if it is valid and not being revoked.
     #[cfg_attr(not(debug_assertions), inline(always))]
     fn peek_lease(&self, id: GrantId) -> Option<PeekedLease<'_, K>> {
-        let page = self.peek(id.hash);
+        let page = self.guess_page(id.hash);
         // Read here, the clock overlaps with the cache miss on the page.
         let now = self.clock.now();
         let peek = self.begin_peek(page)?;

@@ -12,6 +12,7 @@ use crate::table::engine::renew::{RenewAttempt, Renewal, RenewalKind};
 use crate::table::engine::state::Engine;
 use crate::table::store::hash::Hash;
 use crate::table::store::page::Page;
+use crate::table::store::slot;
 use crate::table::store::slot_ref::SlotRef;
 use crate::table::store::word::{Word, identity_incarnation, token_parts};
 
@@ -92,6 +93,60 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     #[cold]
     pub(super) fn replace(&self, hash: Hash, page: &Page<K>, pinned: &Pinned) {
         self.shard(hash).replace_page(page, &self.ctx(self.clock.now(), pinned));
+    }
+
+    /// Extends the lease with a key and a token to `ticks` from now.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(crate) fn renew_by_key<Q>(
+        &self,
+        (hash, key): (Hash, &Q),
+        token: Token,
+        ticks: u64,
+    ) -> Result<(), RenewError>
+    where
+        K: Borrow<Q>,
+        Q: Eq + ?Sized,
+    {
+        if let Some(linked) = self.begin_linked_peek(hash) {
+            if let Some(found) = linked.find(hash, key) {
+                // The term counts from after the key's `Eq`.
+                let time = found.page.time(self.clock.now());
+                let is_own = slot::token(found.slot.identity(), found.word.stamp()) == token;
+                if is_own && self.renew_peeked(found, time, ticks, None, linked.peek()) {
+                    return Ok(());
+                }
+                if let Some(done) = self.renew_linked_found(&{ found }, token, ticks, time) {
+                    return done;
+                }
+            } else if !linked.page().insertion().is_frozen() {
+                return self.count_renewal(Err(Lost::Gone.into()));
+            }
+        }
+        self.renew_by_key_pinned((hash, key), token, ticks, RenewalKind::Extend)
+    }
+
+    /// Continues a linked peek from the slot that it has found, usually to say why the lease cannot be renewed. Returns
+    /// `None` if the caller must search again.
+    #[cold]
+    #[inline(never)]
+    fn renew_linked_found(
+        &self,
+        found: &SlotRef<'_, K>,
+        token: Token,
+        ticks: u64,
+        time: u64,
+    ) -> Option<Result<(), RenewError>> {
+        if found.word.is_frozen() {
+            // The copy may have issued the token.
+            return None;
+        }
+        let renewal = Renewal { kind: RenewalKind::Extend, ticks, ahead: 0 };
+        let done = match self.renew_token(found, token, renewal, time) {
+            RenewAttempt::Renewed(_) | RenewAttempt::Unchanged => Ok(()),
+            RenewAttempt::Failed(error) => Err(error),
+            RenewAttempt::Again | RenewAttempt::OutOfRange => return None,
+        };
+        Some(self.count_renewal(done))
     }
 
     /// Finds the lease with a key and a token under a pin, and renews it for `ticks` from now.

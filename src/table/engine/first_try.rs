@@ -42,32 +42,23 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         }
         let hash = Hash::of(&self.hasher, key);
         let mut read_at = None;
-        if Slot::<K>::can_peek() {
-            let page = self.peek(hash);
+        if Slot::<K>::has_integer_key() {
+            let page = self.guess_page(hash);
             // Read here, the clock overlaps with the cache miss on the page.
-            let now = *read_at.insert(self.clock.now());
-            'peek: {
-                let Some(peek) = self.begin_peek(page) else { break 'peek };
-                // SAFETY: `can_peek` was checked above.
-                let Some((index, slot, word)) = (unsafe { page.peek(hash, key) }) else {
-                    return self.first_try_new(
-                        page,
-                        hash,
-                        key,
-                        Request { holder, ticks, now },
-                        peek,
-                        keep,
-                    );
+            let request = Request { holder, ticks, now: *read_at.insert(self.clock.now()) };
+            if let Some(peek) = self.begin_peek(page) {
+                // SAFETY: the key is an integer.
+                let Some((index, slot, word)) = (unsafe { page.search_integer(hash, key) }) else {
+                    return self.first_try_new(page, hash, key, request, peek, keep);
                 };
                 let found = SlotRef { page, slot, index, word };
-                if slot.is_grantable(word) {
-                    let request = Request { holder, ticks, now };
-                    if let Some(lease) = self.grant_peeked(found, hash, request, &peek) {
+                match self.try_grant(found, hash, request, self.stripes.tally_of(&peek)) {
+                    Some(lease) => {
                         drop(peek);
                         return keep(lease);
                     }
-                } else if is_busy(found, now) {
-                    return FirstTry::Busy;
+                    None if is_busy(found, request.now) => return FirstTry::Busy,
+                    None => {}
                 }
             }
         }
@@ -94,7 +85,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         }
     }
 
-    /// Continues under a pin, if a peek has not decided, or the key cannot be peeked at.
+    /// Continues under a pin, if a peek has not decided, or the key is not a 64-bit integer.
     #[inline(never)]
     fn first_try_pinned(
         &self,
@@ -105,11 +96,12 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         keep: impl FnOnce(Handle) -> FirstTry,
     ) -> FirstTry {
         let pinned = self.pin();
-        let Some((found, now)) = self.find_or_insert_once(hash, key, now, &pinned) else {
+        let page = self.page(hash, &pinned);
+        let Some((found, now)) = self.find_or_insert_once(page, hash, key, now, &pinned) else {
             return FirstTry::Skipped;
         };
         let request = Request { holder, ticks, now };
-        match self.grant_pinned(found, hash, request) {
+        match self.try_grant(found, hash, request, self.stripes.tally()) {
             Some(lease) => keep(lease),
             None if is_busy(found, now) => FirstTry::Busy,
             None => FirstTry::Skipped,

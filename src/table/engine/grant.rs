@@ -1,11 +1,11 @@
 //! Granting one slot, or refusing it.
 //!
-//! [`Word::acquire`] decides what a request finds in a slot; here the decision is carried out. There are three ways:
+//! There are three cases:
 //!
-//! - *Vacant, and found without a pin*: [`grant_peeked`](Engine::grant_peeked). Most grants go this way.
-//! - *Held*: [`refuse_peeked`](Engine::refuse_peeked). Nothing is stored.
-//! - *Everything else*, under a pin: [`grant`](Engine::grant), which ends a lease that has expired, hands the resource
-//!   to the first waiter, or sends the caller to another slot.
+//! - *Vacant*: [`try_grant`](Engine::try_grant) grants it with one CAS, during a peek or under a pin.
+//! - *Held*: [`refuse_peeked`](Engine::refuse_peeked) stores nothing.
+//! - *Everything else*, in a protected page: [`grant`](Engine::grant) carries out what [`Word::acquire`] decides. It
+//!   takes over an expired lease, hands the resource to the first waiter, or sends the caller to another slot.
 //!
 //! The steps are those of the section "Grant" in `docs/internals/protocol.md`.
 
@@ -13,9 +13,8 @@ use core::hash::BuildHasher;
 
 use crate::clock::Clock;
 use crate::counters::measures::Measure;
-use crate::counters::stripes::{Counter, Peek};
+use crate::counters::stripes::{Counter, Peek, Tally};
 use crate::error::{Held, TryAcquireError};
-use crate::id::{HolderId, Token};
 use crate::key::Key;
 use crate::sync::pin::Pinned;
 use crate::table::engine::hand_over::HandOverFrom;
@@ -41,14 +40,6 @@ pub(crate) enum Attempt {
     Again,
 }
 
-/// The lease because of which a request was refused.
-pub(crate) struct Refusal {
-    holder: Option<HolderId>,
-    token: Token,
-    /// After this time another request can succeed.
-    ticks: u64,
-}
-
 /// The report of a lease that a grant has ended. It is emitted when this is dropped: after the grant was finished, so
 /// that a reader of the report already finds the new holder, or if a key panics before that.
 pub(crate) struct PendingReport<'a, K: Key> {
@@ -70,23 +61,25 @@ impl<K: Key> Drop for PendingReport<'_, K> {
 // ---- without a pin ---------------------------------------------------------------------------------
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
-    /// Grants a [grantable](Slot::is_grantable) slot that was found without a pin. Returns `None` if the slot has
-    /// changed.
+    /// Grants a slot with one CAS. Returns `None` if it is not [grantable](Slot::is_grantable), or has changed.
     ///
-    /// 1. The caller has begun `peek`, and then loaded the word.
-    /// 2. Exchange the word. If that succeeds, the page was in use, and what was read of it belongs to the word: no
-    ///    word's value comes back, and the time of a draft is beyond every tick.
+    /// 1. The caller has begun a peek or pinned the page, and then loaded the word.
+    /// 2. CAS the word. If that succeeds, the page was in use, and what was read of it belongs to the word: no word's
+    ///    value comes back, and the time of a draft is beyond every tick.
     /// 3. Store the holder. The hazard pointer keeps the page from another life until this is done.
-    #[inline(always)]
-    pub(crate) fn grant_peeked(
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(super) fn try_grant(
         &self,
         found: SlotRef<'_, K>,
         hash: Hash,
         request: Request,
-        peek: &Peek<'_>,
+        tally: Tally<'_>,
     ) -> Option<Handle> {
+        if !found.slot.is_grantable(found.word) {
+            return None;
+        }
         let won = self.grant_vacant(found, request)?;
-        peek.count(Counter::Grant);
+        tally.add(Counter::Grant, 1);
         Some(self.finish_grant(found, hash, won, request))
     }
 
@@ -95,7 +88,12 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// The holder and the deadline are read between two looks at the word. If it is the same, they belong to it
     /// (invariant P4).
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(crate) fn refuse_peeked(&self, found: SlotRef<'_, K>, request: Request) -> Option<Refusal> {
+    pub(super) fn refuse_peeked(
+        &self,
+        found: SlotRef<'_, K>,
+        request: Request,
+        peek: &Peek<'_>,
+    ) -> Option<Held> {
         let SlotRef { page, slot, word, .. } = found;
         if !word.is_plainly_leased() {
             return None;
@@ -103,19 +101,11 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let holder = slot.recorded_holder(word.stamp())?;
         let token = slot::token(slot.identity(), word.stamp());
         let ticks = page.ticks_until(past(word.tick()), request.now)?;
-        slot.is_still(word).then_some(Refusal { holder, token, ticks })
-    }
-
-    /// Counts a refusal and makes the error. Inlined, so that the error is made where it is returned.
-    #[inline(always)]
-    pub(crate) fn refused(
-        &self,
-        Refusal { holder, token, ticks }: Refusal,
-        peek: &Peek<'_>,
-    ) -> TryAcquireError {
+        if !slot.is_still(word) {
+            return None;
+        }
         peek.count(Counter::Refusal);
-        let retry_after = self.rate.duration_ceil(ticks);
-        TryAcquireError::Held(Held { holder, token, retry_after, waiters: 0 })
+        Some(Held { holder, token, retry_after: self.rate.duration_ceil(ticks), waiters: 0 })
     }
 
     /// Exchanges the word of a grantable slot for a lease, in one attempt. Returns `None` if the slot has changed, is

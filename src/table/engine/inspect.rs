@@ -87,9 +87,9 @@ pub enum Revoke {
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Returns the lease in a slot, if it is valid now.
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn info(&self, found: &SlotRef<'_, K>, now: u64) -> Option<LeaseInfo> {
-        let &SlotRef { page, index, word, .. } = found;
-        let slot = page.slot(index);
+        let &SlotRef { page, slot, index, word } = found;
         let time = page.time(now);
         let left = match word.is_bound() {
             true => word.ticks_left(time, now),
@@ -112,8 +112,26 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         Q: std::hash::Hash + Eq + ?Sized,
     {
         let hash = Hash::of(&self.hasher, key);
-        let pinned = self.pin();
         let now = self.clock.now();
+        if let Some(linked) = self.begin_linked_read(hash) {
+            match linked.find(hash, key) {
+                Some(found) if !found.word.is_frozen() => return self.info(&found, now),
+                None if !linked.page().insertion().is_frozen() => return None,
+                // The page may have successors.
+                _ => {}
+            }
+        }
+        self.inspect_pinned(hash, key, now)
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn inspect_pinned<Q>(&self, hash: Hash, key: &Q, now: u64) -> Option<LeaseInfo>
+    where
+        K: Borrow<Q>,
+        Q: Eq + ?Sized,
+    {
+        let pinned = self.pin();
         let found = self.shard(hash).find_read_only(hash, key, &self.ctx(now, &pinned))?;
         self.info(&found, now)
     }

@@ -31,6 +31,7 @@ pub(crate) mod hand_over;
 pub(crate) mod hold;
 pub(crate) mod insert;
 pub(crate) mod inspect;
+pub(crate) mod linked;
 pub(crate) mod new_key;
 pub(crate) mod permit_host;
 pub(crate) mod reacquire;

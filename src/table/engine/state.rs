@@ -83,7 +83,7 @@ impl<K, S, C> Engine<K, S, C> {
     /// The page's memory stays mapped as long as the table, but the page may have been replaced, and may have begun
     /// another life.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(crate) fn peek(&self, hash: Hash) -> &Page<K> {
+    pub(crate) fn guess_page(&self, hash: Hash) -> &Page<K> {
         match self.shortcut.page(hash) {
             // SAFETY: pages live as long as the table.
             Some(page) => unsafe { page.as_ref() },

@@ -149,7 +149,7 @@ fn assert_look_ups_go_to_the_pages_in_use(capacity: usize, keys: u64) {
         let pinned = engine.pin();
         let hash = Hash::of(&engine.hasher, &key);
         let in_use = engine.shard(hash).page(hash, &engine.limits, &pinned);
-        (core::ptr::from_ref(engine.peek(hash)), core::ptr::from_ref(in_use))
+        (core::ptr::from_ref(engine.guess_page(hash)), core::ptr::from_ref(in_use))
     };
     let mut replaced = 0;
     for key in 0..keys {

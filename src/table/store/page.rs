@@ -69,6 +69,18 @@ impl Hash {
         let low = (self.bits() & ((1 << HOME_BITS) - 1)) as usize;
         (low * SLOTS) >> HOME_BITS
     }
+
+    /// Returns the index that follows another in the order of [`Page::probe`].
+    #[inline(always)]
+    const fn probe_after(self, index: usize) -> usize {
+        let odd = self.home() & 1;
+        next_wrapping(index ^ odd) ^ odd
+    }
+}
+
+#[inline(always)]
+const fn next_wrapping(index: usize) -> usize {
+    if index + 1 == SLOTS { 0 } else { index + 1 }
 }
 
 /// Prefetches a page's header and the two cache lines in which a search for the hash begins, while the caller reads the
@@ -370,7 +382,7 @@ impl<K> Page<K> {
             }
             left -= 1;
             let index = next ^ odd;
-            next = if next + 1 == SLOTS { 0 } else { next + 1 };
+            next = next_wrapping(next);
             // SAFETY: `next` stays below `SLOTS`, which is even, so flipping the lowest bit stays below it too.
             Some((index, unsafe { self.slot_at(index) }))
         })
@@ -385,8 +397,44 @@ impl<K> Page<K> {
         K: Borrow<Q>,
         Q: Eq + ?Sized,
     {
-        // SAFETY: `search_by` calls this for published slots only, and the caller is pinned.
-        self.search_by(hash, |slot| unsafe { slot.with_key(|k| k.borrow() == key) })
+        // SAFETY: the caller is pinned.
+        unsafe { self.search_protected(hash, key) }
+    }
+
+    /// Does the work of [`search`](Self::search).
+    ///
+    /// # Safety
+    ///
+    /// A hazard pointer that was fenced and confirmed protects the page.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(crate) unsafe fn search_protected<Q>(&self, hash: Hash, key: &Q) -> Option<(usize, Word)>
+    where
+        K: Borrow<Q>,
+        Q: Eq + ?Sized,
+    {
+        // Not `probe`, whose state would be saved around each call of the key's `Eq`.
+        let mut index = hash.home();
+        loop {
+            // SAFETY: a home and its successors are below `SLOTS`.
+            let slot = unsafe { self.slot_at(index) };
+            let identity = slot.identity();
+            if hash.is_tag_of(identity) {
+                let word = slot.word();
+                let is_living = word.is_published() && !word.is_dead();
+                // SAFETY: the slot is published, and by the contract its page is protected.
+                if is_living && unsafe { slot.with_key(|k| k.borrow() == key) } {
+                    return Some((index, word));
+                }
+            }
+            // An insertion takes the first free slot in this order, so the key is in none of the later ones.
+            if identity == 0 && slot.word().is_never_used() {
+                return None;
+            }
+            index = hash.probe_after(index);
+            if index == hash.home() {
+                return None;
+            }
+        }
     }
 
     /// Searches like [`search`](Self::search), and on a miss also returns where to insert the key. This is step 2 of
@@ -426,16 +474,20 @@ impl<K> Page<K> {
         Err(Miss { free, is_worn: dead > DEAD_MAX })
     }
 
-    /// Searches for a key without a pin, and returns the index of its slot, the slot, and its word.
+    /// Searches for a 64-bit integer during a peek, and returns the index of its slot, the slot, and its word.
     ///
     /// The result counts only if the caller then exchanges the word, or finds it unchanged. At the home, the word may
     /// be unpublished or dead. A key behind a slot that is just being claimed may be missed.
     ///
     /// # Safety
     ///
-    /// [`Slot::can_peek`] returns `true`.
+    /// [`Slot::has_integer_key`] returns `true`.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(crate) unsafe fn peek<Q>(&self, hash: Hash, key: &Q) -> Option<(usize, &Slot<K>, Word)>
+    pub(crate) unsafe fn search_integer<Q>(
+        &self,
+        hash: Hash,
+        key: &Q,
+    ) -> Option<(usize, &Slot<K>, Word)>
     where
         K: Borrow<Q> + 'static,
         Q: Eq + ?Sized,
@@ -462,21 +514,6 @@ impl<K> Page<K> {
                     }
                 }
                 _ => {}
-            }
-        }
-        None
-    }
-
-    /// Returns the first published slot with this hash that `matches`, and is not dead.
-    #[cfg_attr(not(debug_assertions), inline(always))]
-    fn search_by(&self, hash: Hash, matches: impl Fn(&Slot<K>) -> bool) -> Option<(usize, Word)> {
-        for (index, slot) in self.probe(hash) {
-            if let Some(word) = slot.find(hash, &matches) {
-                return Some((index, word));
-            }
-            // An insertion takes the first free slot in this order, so the key is in none of the later ones.
-            if slot.identity() == 0 && slot.word().is_never_used() {
-                return None;
             }
         }
         None

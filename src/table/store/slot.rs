@@ -11,7 +11,6 @@ use crate::id::{HolderId, Token};
 use crate::key::KeyCell;
 use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
 use crate::table::store::cloning::cloning;
-use crate::table::store::hash::Hash;
 use crate::table::store::word::{self, Cause, State, Word};
 
 /// It takes 24 bytes and the key, so two slots of a `u64` table share a cache line.
@@ -207,16 +206,6 @@ impl<K> Slot<K> {
         word::holder_parts(self.holder.load(Ordering::Acquire)).0 == word.stamp()
     }
 
-    /// Returns the word if the slot is published and not dead, its tag is that of the hash, and it `matches`.
-    #[inline(always)]
-    pub(crate) fn find(&self, hash: Hash, matches: impl Fn(&Self) -> bool) -> Option<Word> {
-        if !hash.is_tag_of(self.identity()) {
-            return None;
-        }
-        let word = self.word();
-        (word.is_published() && !word.is_dead() && matches(self)).then_some(word)
-    }
-
     /// Returns whether the slot can be granted by a single exchange: it is vacant, its page is not being replaced, no
     /// request waits, and the last winner has stored its id.
     #[inline(always)]
@@ -302,10 +291,10 @@ impl<K> Slot<K> {
     ///
     /// # Safety
     ///
-    /// The caller found the slot published, under a pin that it still has.
+    /// The caller found the slot published, under a pin or a linked peek that it still has.
     #[inline]
     pub(crate) unsafe fn with_key<R>(&self, read: impl FnOnce(&K) -> R) -> R {
-        // SAFETY: a published key is not written until its page's next life, which cannot begin under the pin.
+        // SAFETY: a published key is not written until its page's next life, which cannot begin under either.
         unsafe { self.key.with(read) }
     }
 
@@ -313,7 +302,7 @@ impl<K> Slot<K> {
     ///
     /// # Safety
     ///
-    /// The caller found the slot published, under a pin that it still has.
+    /// The caller found the slot published, under a pin or a linked peek that it still has.
     pub(crate) unsafe fn clone_key(&self) -> K
     where
         K: Clone,
@@ -322,9 +311,9 @@ impl<K> Slot<K> {
         cloning(|| unsafe { self.with_key(K::clone) })
     }
 
-    /// Returns whether keys of this type can be read without a pin.
+    /// Returns whether the key is a 64-bit integer, which can be read while another life overwrites it.
     #[inline(always)]
-    pub(crate) fn can_peek() -> bool
+    pub(crate) fn has_integer_key() -> bool
     where
         K: 'static,
     {
@@ -335,7 +324,7 @@ impl<K> Slot<K> {
     ///
     /// # Safety
     ///
-    /// [`can_peek`](Self::can_peek) returns `true`.
+    /// [`has_integer_key`](Self::has_integer_key) returns `true`.
     #[inline(always)]
     pub(crate) unsafe fn peek_key(&self) -> K {
         // SAFETY: by the contract keys can be peeked at, and a page's memory is initialised with zeroes.
