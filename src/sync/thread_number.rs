@@ -8,6 +8,8 @@
 
 #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 pub(crate) use local::{get_or_assign, number};
+#[cfg(leasehold_loom)]
+pub(crate) use modelled::give_up;
 #[cfg(any(leasehold_loom, leasehold_shuttle))]
 pub(crate) use modelled::{get_or_assign, number};
 
@@ -73,6 +75,8 @@ mod local {
 /// Numbers for the threads of a model, which all run on one thread of the system.
 #[cfg(any(leasehold_loom, leasehold_shuttle))]
 mod modelled {
+    use core::cell::Cell;
+
     use crate::sync::std_atomic::{AtomicU64, Ordering};
 
     crate::sync::model::lazy_static! {
@@ -80,11 +84,17 @@ mod modelled {
     }
     crate::sync::model::thread_local! {
         // Relaxed: no two threads may get the same number, and any read-modify-write ensures that.
-        static NUMBER: usize = NEXT.fetch_add(1, Ordering::Relaxed) as usize;
+        static NUMBER: Cell<usize> = Cell::new(NEXT.fetch_add(1, Ordering::Relaxed) as usize);
     }
 
     pub(crate) fn number() -> usize {
-        NUMBER.with(|number| *number)
+        NUMBER.with(Cell::get)
+    }
+
+    /// Leaves the calling thread without a number, as if it were ending.
+    #[cfg(leasehold_loom)]
+    pub(crate) fn give_up() {
+        NUMBER.with(|number| number.set(usize::MAX));
     }
 
     pub(crate) fn get_or_assign() -> usize {

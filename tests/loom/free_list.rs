@@ -6,12 +6,11 @@ use std::rc::Rc;
 use leasehold::{CellsModel, TakenCell, fence_hazard_pointers, stall_after_loads};
 use loom::thread;
 
+use crate::stalls::{Stall, at_each_load};
 use crate::support::explore;
 
 const CELLS: usize = 4;
 const POPS_PER_ERA: usize = 4;
-/// A pop has reached its CAS within this many loads.
-const LOADS_MAX: usize = 20;
 
 /// Pops the top cell and pushes it back, so many times.
 fn cycle(list: &CellsModel, times: usize) {
@@ -37,42 +36,35 @@ fn assert_one_owner_each(list: &CellsModel, taken: [TakenCell; 2]) {
     assert_eq!(all.len(), CELLS, "no cell is lost");
 }
 
+/// Pops as often as so many eras have pops, and ends with [`swap_second`].
+fn swap_second_after(list: &CellsModel, eras: usize, spare: TakenCell) -> TakenCell {
+    cycle(list, eras * POPS_PER_ERA - 2);
+    swap_second(list, spare)
+}
+
+/// Returns a list that the calling thread has popped `earlier` times, and the one cell that it has kept.
+fn list_after(earlier: usize) -> (Rc<CellsModel>, TakenCell) {
+    let list = Rc::new(CellsModel::new(CELLS));
+    let spare = list.pop().unwrap();
+    cycle(&list, earlier - 1);
+    (list, spare)
+}
+
 /// Stalls a pop after each of its loads, while another thread goes through one to three eras.
 /// Its own thread has popped `earlier` times.
 fn stall_pop(earlier: usize) {
     fence_hazard_pointers();
-    for loads in 0..LOADS_MAX {
-        for eras in 1..=3 {
-            explore(0, &["one owner"], move |outcomes| {
-                stall_once(earlier, loads, eras);
-                outcomes.reach("one owner");
-            });
-        }
+    for eras in 1..=3 {
+        at_each_load(move |stall| stall_once(stall, earlier, eras));
     }
 }
 
-fn stall_once(earlier: usize, loads: usize, eras: usize) {
-    let list = Rc::new(CellsModel::new(CELLS));
-    let spare = list.pop().unwrap();
-    cycle(&list, earlier - 1);
+fn stall_once(stall: Stall, earlier: usize, eras: usize) {
+    let (list, spare) = list_after(earlier);
     let other = list.clone();
-    // Spawned before the pop, so that its scans may miss an announcement. It runs only when it is joined.
-    let rival = thread::spawn(move || {
-        cycle(&other, eras * POPS_PER_ERA - 2);
-        swap_second(&other, spare)
-    });
-    let theirs = Rc::new(Cell::new(None));
-    let result = theirs.clone();
-    stall_after_loads(loads, Box::new(move || result.set(Some(rival.join().unwrap()))));
+    let rival = stall.spawn(move || swap_second_after(&other, eras, spare));
     let mine = list.pop().unwrap();
-    // The pop may have had fewer loads.
-    let empty = CellsModel::new(0);
-    loop {
-        match theirs.take() {
-            Some(theirs) => return assert_one_owner_each(&list, [mine, theirs]),
-            None => _ = empty.pop(),
-        }
-    }
+    assert_one_owner_each(&list, [mine, rival.join()]);
 }
 
 /// The thread has yet to announce the era.
@@ -91,6 +83,46 @@ fn repeated_pop_of_an_era_against_aba() {
 #[test]
 fn last_pop_of_an_era_against_aba() {
     stall_pop(POPS_PER_ERA - 1);
+}
+
+/// A spare announcement must last until the CAS.
+#[test]
+fn pop_of_an_exiting_thread_against_aba() {
+    fence_hazard_pointers();
+    for earlier in [1, POPS_PER_ERA - 1] {
+        for eras in 1..=3 {
+            at_each_load(move |stall| {
+                CellsModel::begin_thread_exit();
+                stall_once(stall, earlier, eras);
+            });
+        }
+    }
+}
+
+/// The era ends before the thread announces it. That announcement does not protect the head that it loads next.
+#[test]
+fn pop_that_announces_an_ended_era_against_aba() {
+    fence_hazard_pointers();
+    for eras in 1..=3 {
+        at_each_load(move |second_stall| {
+            let (list, spare) = list_after(POPS_PER_ERA);
+            let other = list.clone();
+            let rival = Rc::new(Cell::new(None));
+            let spawned = rival.clone();
+            let first_stall = move || {
+                // 1. End the era that the pop has loaded.
+                let ender = other.clone();
+                thread::spawn(move || cycle(&ender, POPS_PER_ERA)).join().unwrap();
+                // 2. Let the pop continue, and then try to bring the new era's head back.
+                let swap = move || swap_second_after(&other, eras, spare);
+                spawned.set(Some(second_stall.spawn(swap)));
+            };
+            stall_after_loads(0, Box::new(first_stall));
+            let mine = list.pop().unwrap();
+            let theirs = rival.take().unwrap().join();
+            assert_one_owner_each(&list, [mine, theirs]);
+        });
+    }
 }
 
 /// A pop without a fence must find the cell's new link, and not the one from its last time on the list.
@@ -116,9 +148,7 @@ fn repeated_pop_of_an_era_against_a_push() {
 fn two_threads_pop_across_eras() {
     fence_hazard_pointers();
     explore(2, &["one owner"], |outcomes| {
-        let list = Rc::new(CellsModel::new(CELLS));
-        let spare = list.pop().unwrap();
-        cycle(&list, POPS_PER_ERA - 2);
+        let (list, spare) = list_after(POPS_PER_ERA - 1);
         let slow = list.clone();
         let fast = list.clone();
         let taken = outcomes.race_two(
@@ -126,10 +156,7 @@ fn two_threads_pop_across_eras() {
                 cycle(&slow, 1);
                 slow.pop().unwrap()
             },
-            move || {
-                cycle(&fast, 2 * POPS_PER_ERA - 2);
-                swap_second(&fast, spare)
-            },
+            move || swap_second_after(&fast, 2, spare),
         );
         assert_one_owner_each(&list, taken.into());
         outcomes.reach("one owner");

@@ -21,6 +21,7 @@ mod registry;
 mod runner;
 mod sessions;
 mod shards;
+mod stalls;
 mod support;
 mod table;
 mod threads;
