@@ -11,6 +11,7 @@
 //! ```
 //!
 //! A thread keeps its announcement for each list afterwards. So it takes step 1, and its fence, only once per era.
+//! A pop whose CAS fails keeps its choice while the era lasts, so it also takes steps a and b at most once per era.
 //! "The free lists" in `docs/internals/sessions.md` has the proof.
 
 use core::ptr;

@@ -4,6 +4,7 @@ use core::alloc::Layout;
 
 use super::cells::Cells;
 use super::state::CellState;
+use crate::sync::hazard::modelled::scan_count;
 use crate::sync::lanes::Lanes;
 use crate::sync::thread_number;
 use crate::table::engine::bound::ValueId;
@@ -43,6 +44,11 @@ impl CellsModel {
     /// Makes the calling thread pop as an exiting one does, with a spare hazard pointer.
     pub fn begin_thread_exit() {
         thread_number::give_up();
+    }
+
+    /// Returns how many scans the models of the calling test have begun.
+    pub fn scans() -> u64 {
+        scan_count()
     }
 
     /// Takes a cell off the list.

@@ -125,6 +125,40 @@ fn pop_that_announces_an_ended_era_against_aba() {
     }
 }
 
+/// A push fails the CAS of an era's last pop. If the retry scanned again, a stream of pushes could starve it.
+#[test]
+fn a_pop_scans_once_per_era() {
+    fence_hazard_pointers();
+    at_each_load(|stall| {
+        let (list, spare) = list_after(POPS_PER_ERA - 1);
+        let before = CellsModel::scans();
+        let other = list.clone();
+        let pusher = stall.spawn(move || other.push(spare));
+        let mine = list.pop().unwrap();
+        pusher.join();
+        assert_eq!(CellsModel::scans() - before, 1);
+        assert_one_owner_each(&list, [mine, list.pop().unwrap()]);
+    });
+}
+
+/// The retry is the last pop of a later era. The era that it had chosen may have been announced since.
+#[test]
+fn a_pop_scans_again_in_another_era() {
+    fence_hazard_pointers();
+    at_each_load(|stall| {
+        let (list, _spare) = list_after(POPS_PER_ERA - 1);
+        let other = list.clone();
+        let rival = stall.spawn(move || {
+            cycle(&other, POPS_PER_ERA);
+            CellsModel::scans()
+        });
+        list.pop().unwrap();
+        let after_pop = CellsModel::scans();
+        let after_rival = rival.join();
+        assert_ne!(after_pop, after_rival, "the thread that finishes last has the last scan");
+    });
+}
+
 /// A pop without a fence must find the cell's new link, and not the one from its last time on the list.
 #[test]
 fn repeated_pop_of_an_era_against_a_push() {

@@ -25,8 +25,9 @@ loom::lazy_static! {
 }
 
 std::thread_local! {
-    /// Not loom's thread-local: all threads of a model share this one.
+    /// Not loom's thread-locals: all threads of a model share these.
     static IS_FENCED: Cell<bool> = const { Cell::new(false) };
+    static SCAN_COUNT: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Makes the models of the calling test rely on the real orderings of hazard pointers.
@@ -48,7 +49,13 @@ pub(super) fn after_protect() {
     ORDER.scans.fetch_add(0, Ordering::Acquire);
 }
 
+/// Returns how many scans the models of the calling test have begun.
+pub(crate) fn scan_count() -> u64 {
+    SCAN_COUNT.get()
+}
+
 pub(super) fn before_scan() {
+    SCAN_COUNT.set(SCAN_COUNT.get() + 1);
     if !is_fenced() {
         // Release, Acquire: each pairs with `after_protect`.
         ORDER.scans.fetch_add(1, Ordering::Release);
