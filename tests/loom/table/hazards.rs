@@ -6,6 +6,7 @@ use leasehold::clock::ManualClock;
 use leasehold::table::{Causes, LeaseTable};
 use leasehold::{ArenaModel, PerThreadModel, fence_hazard_pointers};
 
+use crate::stalls::at_each_load;
 use crate::support::{Identity, Outcomes, TERM, explore, holder};
 
 /// A key that is compared under a pin, unlike an integer.
@@ -134,6 +135,52 @@ fn retirement_against_an_earlier_scan() {
         ]);
         assert!(table.inspect(&KEY).is_some());
         outcomes.reach("done");
+    });
+}
+
+/// A page is protected and retired while a scan is stalled. That scan may have missed the hazard pointer.
+#[test]
+fn retirement_against_a_stalled_scan() {
+    fence_hazard_pointers();
+    at_each_load(|stall| {
+        let arena = Arc::new(ArenaModel::new());
+        let page = arena.take();
+        let protected = page.address();
+        // Makes the next `take` scan.
+        arena.retire(arena.take());
+        let other = arena.clone();
+        let reader = stall.spawn(move || {
+            other.peek_for_good(&page);
+            other.retire(page);
+        });
+        let first = arena.take();
+        reader.join();
+        for taken in [first, arena.take()] {
+            assert_ne!(taken.address(), protected, "a protected page is reused");
+        }
+    });
+}
+
+/// A thread stalls while it wipes a worn page. No other thread may restart that page before the wipe has ended.
+#[test]
+fn restart_against_a_stalled_wipe() {
+    fence_hazard_pointers();
+    at_each_load(|stall| {
+        let arena = Arc::new(ArenaModel::new());
+        let page = arena.take();
+        let worn = page.address();
+        arena.wear_out(&page);
+        arena.retire(page);
+        let other = arena.clone();
+        let rival = stall.spawn(move || other.take());
+        let mine = arena.take();
+        let taken = [mine, rival.join()];
+        assert!(!taken.iter().any(|page| arena.is_wiped(page)), "a page in use is wiped");
+        assert_eq!(
+            taken.iter().filter(|page| page.address() == worn).count(),
+            1,
+            "it restarts once"
+        );
     });
 }
 

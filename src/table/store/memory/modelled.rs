@@ -10,6 +10,7 @@ use crate::table::store::memory::arena::{Arena, TickWindow};
 use crate::table::store::memory::chunk::ChunkPolicy;
 use crate::table::store::memory::grant_times::PageLayout;
 use crate::table::store::page::Page;
+use crate::table::store::word::DEADLINE_MAX;
 
 /// An arena whose pages stay empty.
 #[allow(missing_debug_implementations, reason = "only for a model")]
@@ -22,6 +23,13 @@ pub struct ArenaModel {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Taken(NonNull<Page<u64>>);
 
+impl Taken {
+    /// Returns the address, which is the same in all lives of the page.
+    pub fn address(&self) -> usize {
+        self.0.addr().get()
+    }
+}
+
 impl ArenaModel {
     /// Makes an arena without pages.
     #[allow(clippy::new_without_default, reason = "only for a model")]
@@ -32,7 +40,7 @@ impl ArenaModel {
 
     /// Takes a page, and begins its next life.
     pub fn take(&self) -> Taken {
-        let window = TickWindow { now: 0, reach: 0, max_term: 1, restarts: true };
+        let window = TickWindow { now: 0, reach: 0, max_term: 1, restarts: false };
         let range = HashRange::new(0, 0, 0);
         Taken(self.arena.take(window, range, &self.stripes, &self.stripes.pin()).into_page())
     }
@@ -40,6 +48,31 @@ impl ArenaModel {
     /// Gives a page back.
     pub fn retire(&self, page: Taken) {
         self.arena.retire(page.0);
+    }
+
+    /// Begins a peek that never ends, as a stalled thread does.
+    ///
+    /// # Panics
+    ///
+    /// If the thread is in a peek already.
+    pub fn peek_for_good(&self, page: &Taken) {
+        let peek = self.page(page).begin_peek(&self.stripes);
+        core::mem::forget(peek.expect("the thread has a stripe, and is in no peek"));
+    }
+
+    /// Uses up the ticks of a page, so that it must restart before its next life.
+    pub fn wear_out(&self, page: &Taken) {
+        self.page(page).raise_top(DEADLINE_MAX);
+    }
+
+    /// Returns whether a page has a frozen word. Here only a wipe freezes words.
+    pub fn is_wiped(&self, page: &Taken) -> bool {
+        self.page(page).slots().iter().any(|slot| slot.word().is_frozen())
+    }
+
+    fn page(&self, page: &Taken) -> &Page<u64> {
+        // SAFETY: a model has one arena, and pages live as long as that.
+        unsafe { page.0.as_ref() }
     }
 }
 
