@@ -269,6 +269,9 @@ pub use sync::receive::RecvTimeoutError;
 pub use sync::stall::stall_after_loads;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
+pub use sync::waker_cell::modelled::WakerCellModel;
+#[cfg(leasehold_loom)]
+#[doc(hidden)]
 pub use table::store::directory::modelled::ShortcutModel;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]

@@ -7,6 +7,9 @@
 //! The cell does not order a `put` against a `take`. After its `put`, the owner makes a read-modify-write on the word that
 //! it waits for. A thread that changes that word calls `take` afterwards. So one of the two finds the other.
 
+#[cfg(leasehold_loom)]
+pub(crate) mod modelled;
+
 use core::mem::MaybeUninit;
 use core::ptr;
 use core::task::Waker;

@@ -27,3 +27,4 @@ mod table;
 mod threads;
 mod timeouts;
 mod values;
+mod waker_cell;
