@@ -100,14 +100,18 @@ impl<T> PerThread<T> {
         self.get_or_create_with(T::default)
     }
 
-    /// Like [`get_or_create`](Self::get_or_create), with the value that `make` returns. That does not use `self`.
+    /// Like [`get_or_create`](Self::get_or_create), with the value that `make` returns.
     pub(crate) fn get_or_create_with(&self, make: impl FnOnce() -> T) -> Option<&T> {
         let number = thread_number::get_or_assign();
         if !thread_number::is_assigned(number) {
             return None;
         }
         if self.get().is_none() {
-            self.values.install(number, Box::into_raw(Box::new(make())).cast());
+            let value = Box::into_raw(Box::new(make()));
+            if !self.values.install(number, value.cast()) {
+                // SAFETY: the box was never shared.
+                drop(unsafe { Box::from_raw(value) });
+            }
         }
         self.get()
     }
@@ -118,7 +122,8 @@ impl<T> PerThread<T> {
     where
         T: Default,
     {
-        self.values.install(number, Box::into_raw(Box::<T>::default()).cast());
+        let is_installed = self.values.install(number, Box::into_raw(Box::<T>::default()).cast());
+        assert!(is_installed);
     }
 
     /// Calls `visit` with every value, also those of threads that have ended.
@@ -187,25 +192,29 @@ impl Untyped {
         self.count.load(Ordering::Relaxed) as usize
     }
 
-    /// Stores the value of a number that has none.
-    fn install(&self, number: usize, value: *mut ()) {
+    /// Stores the value of a number. Returns `false` if it has one already.
+    fn install(&self, number: usize, value: *mut ()) -> bool {
         loop {
             // SeqCst: another thread may have published this index. A scan that must find the value must not read an
             // older one. It also acquires, as in `index`.
             let newest = self.newest.load(Ordering::SeqCst);
             // SAFETY: indexes are freed with `self`.
             let index = unsafe { &*newest };
-            let is_installed = index.entries().get(number).is_some_and(|entry| {
+            if let Some(entry) = index.entries().get(number) {
+                let empty = ptr::null_mut();
                 // SeqCst: a thread that scans after a fence finds the value if it can find a later sequentially
-                // consistent store to it. Relaxed on failure: the entry is sealed, which hands nothing over.
-                entry
-                    .compare_exchange(ptr::null_mut(), value, Ordering::SeqCst, Ordering::Relaxed)
-                    .is_ok()
-            });
-            if is_installed {
-                // Relaxed: only sizes and estimates use it.
-                self.count.fetch_add(1, Ordering::Relaxed);
-                return;
+                // consistent store to it. Relaxed on failure: a seal hands nothing over, and a value is this thread's.
+                match entry.compare_exchange(empty, value, Ordering::SeqCst, Ordering::Relaxed) {
+                    Ok(_) => {
+                        // Relaxed: only sizes and estimates use it.
+                        self.count.fetch_add(1, Ordering::Relaxed);
+                        return true;
+                    }
+                    // The allocator has used the structure while this thread allocated the value or an index.
+                    Err(found) if found != SEALED => return false,
+                    // The index is being replaced.
+                    Err(_) => {}
+                }
             }
             // SAFETY: it was loaded above.
             unsafe { self.grow(newest, number) };
@@ -254,5 +263,25 @@ impl Drop for Untyped {
             // SAFETY: every index is a box, and is in this chain once.
             next = unsafe { Box::from_raw(next) }.previous;
         }
+    }
+}
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use super::*;
+    use crate::sync::std_arc::Arc;
+
+    /// The nested call stands for an allocator that uses the structure.
+    #[test]
+    fn a_value_from_a_nested_call_is_kept() {
+        let values = PerThread::new();
+        let outer = Arc::new("outer");
+        let kept = values.get_or_create_with(|| {
+            values.get_or_create_with(|| Arc::new("nested"));
+            outer.clone()
+        });
+        assert_eq!(**kept.unwrap(), "nested");
+        assert_eq!(Arc::strong_count(&outer), 1, "the other value is dropped");
+        assert_eq!(values.values.count(), 1);
     }
 }
