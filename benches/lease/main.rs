@@ -17,6 +17,7 @@ use bench_support::held::Load;
 use bench_support::leases::{self, TERM, key};
 use bench_support::locks::Lock;
 use bench_support::peers;
+use bench_support::recurring::{Batch, Operation};
 use bench_support::sessions::{self, Call, filled};
 use bench_support::stores::{Dashmap, Maps, Store};
 use bench_support::threads::{alone, together};
@@ -49,7 +50,8 @@ fn main() {
     session(group(criterion, "session_renew"), Call::Renew);
     session(group(criterion, "session_update"), Call::Touch);
     session(group(criterion, "session_replace"), Call::Replace);
-    table(group(criterion, "table"));
+    table::<u64>(group(criterion, "table"));
+    table::<String>(group(criterion, "table_string"));
     held_keys(group(criterion, "held_keys"));
     threads(group(criterion, "threads"));
     criterion.final_summary();
@@ -160,19 +162,22 @@ fn session(mut group: Group<'_>, call: Call) {
 }
 
 /// Grants and releases one of 65,536 recurring keys, for which each side has room.
-fn table(mut group: Group<'_>) {
-    fn grants<L: leases::Leases>(group: &mut Group<'_>) {
-        const KEYS: usize = 65_536;
+fn table<K: BenchKey>(mut group: Group<'_>) {
+    fn grants<K: BenchKey, L: leases::Leases<K>>(group: &mut Group<'_>) {
         side(group, L::NAME, || {
-            let leases = L::filled(KEYS);
-            move |operations| leases.time_cycles(KEYS, 1, fastrand::u64(..), operations)
+            let keys = K::first(65_536);
+            let leases = L::filled(&keys);
+            move |operations| {
+                let batch = Batch { keys: &keys, threads: 1, seed: fastrand::u64(..), operations };
+                batch.time(&leases, Operation::GrantRelease)
+            }
         });
     }
-    grants::<LeaseTable<u64>>(&mut group);
-    grants::<peers::Dashmap>(&mut group);
-    grants::<peers::Scc>(&mut group);
-    grants::<peers::Papaya>(&mut group);
-    grants::<peers::Mutex64>(&mut group);
+    grants::<K, LeaseTable<K>>(&mut group);
+    grants::<K, peers::Dashmap<K>>(&mut group);
+    grants::<K, peers::Scc<K>>(&mut group);
+    grants::<K, peers::Papaya<K>>(&mut group);
+    grants::<K, peers::Mutex64<K>>(&mut group);
 }
 
 /// Sweeps the number of held keys, on one thread.

@@ -1,14 +1,17 @@
-//! A grant and a release of a recurring key in the table, against other concurrent maps.
+//! The table's operations on recurring keys, against leases in other concurrent maps.
 
+use std::cell::LazyCell;
 use std::hint::black_box;
 use std::thread;
 
 use bench_support::leases::Leases;
 use bench_support::peers::{Dashmap, Mutex64, Papaya, Scc};
+use bench_support::recurring::{Batch, Operation};
+use bench_support::workload::BenchKey;
 use leasehold::clock::{Clock, QuantaClock};
 use leasehold::table::LeaseTable;
 
-use crate::measure::{Figure, Pace, Side, compare};
+use crate::measure::{Figure, Pace, Round, Side, compare};
 use crate::report::Report;
 
 /// Compares one of our operations with a reference, on one thread.
@@ -35,53 +38,70 @@ pub(crate) fn read_clock() -> impl FnMut() {
     }
 }
 
-/// A number of keys, and its name in the cells.
-struct Size {
-    name: &'static str,
-    keys: usize,
+/// What follows the `/` in the cells of a workload.
+const REFERENCES: [&str; 5] =
+    [Dashmap::<u64>::NAME, Scc::<u64>::NAME, Papaya::<u64>::NAME, Mutex64::<u64>::NAME, "best"];
+
+/// Compares every operation on 1,024 keys of each type, and a grant and release on other numbers of keys.
+pub(crate) fn recurring_keys(report: &Report, pace: Pace) {
+    let all = &Operation::ALL;
+    let grants = &[Operation::GrantRelease];
+    key_set::<u64>(report, pace, "key16", 16, grants);
+    key_set::<u64>(report, pace, "key1k", 1_024, all);
+    key_set::<u128>(report, pace, "key1k_u128", 1_024, all);
+    key_set::<String>(report, pace, "key1k_string", 1_024, all);
+    key_set::<u64>(report, pace, "key64k", 65_536, grants);
+    key_set::<String>(report, pace, "key64k_string", 65_536, grants);
+    key_set::<u64>(report, pace, "key1m", 1_000_000, grants);
 }
 
-const SIZES: [Size; 4] = [
-    Size { name: "key16", keys: 16 },
-    Size { name: "key1k", keys: 1_024 },
-    Size { name: "key64k", keys: 65_536 },
-    Size { name: "key1m", keys: 1_000_000 },
-];
-
-const PEERS: [&str; 4] = [Dashmap::NAME, Scc::NAME, Papaya::NAME, Mutex64::NAME];
-
-/// Compares grant and release by key with the other maps, on one thread and on two threads that share the keys.
-pub(crate) fn sizes(report: &Report, pace: Pace) {
-    for size in &SIZES {
-        let threads: Vec<_> =
-            [1, 2].into_iter().filter(|&threads| size.is_wanted(report, threads)).collect();
-        if !threads.is_empty() {
-            let contest = Contest::new(size.keys);
-            for threads in threads {
-                size.run(&contest, threads, report, pace);
+/// Measures the selected cells of `count` keys, on one thread and on two.
+fn key_set<K: BenchKey>(
+    report: &Report,
+    pace: Pace,
+    name: &str,
+    count: usize,
+    operations: &[Operation],
+) {
+    for &operation in operations {
+        let contest = LazyCell::new(|| Contest::<K>::new(count));
+        for threads in [1, 2] {
+            let workload = Workload { operation, threads };
+            let cell = |reference| workload.cell(name, reference);
+            if !REFERENCES.iter().any(|reference| report.wants(&cell(reference))) {
+                continue;
             }
+            let figures = compare(contest.sides(workload), pace);
+            for &(reference, figure) in &figures {
+                report.times(&cell(reference), figure);
+            }
+            let (peer, figure) = strongest(&figures);
+            report.times_and_peer(&cell("best"), figure, peer);
         }
     }
 }
 
-impl Size {
-    fn cell(&self, threads: usize, reference: &str) -> String {
-        let suffix = if threads == 2 { "_t2" } else { "" };
-        format!("grant_release_{}{suffix}/{reference}", self.name)
+#[derive(Clone, Copy)]
+pub(crate) struct Workload {
+    pub(crate) operation: Operation,
+    pub(crate) threads: usize,
+}
+
+impl Workload {
+    fn cell(self, key_set: &str, reference: &str) -> String {
+        let suffix = if self.threads == 2 { "_t2" } else { "" };
+        format!("{}_{key_set}{suffix}/{reference}", self.operation.name())
     }
 
-    /// Returns whether any cell of this size and number of threads was selected.
-    fn is_wanted(&self, report: &Report, threads: usize) -> bool {
-        PEERS.iter().chain(&["best"]).any(|reference| report.wants(&self.cell(threads, reference)))
-    }
-
-    fn run(&self, contest: &Contest, threads: usize, report: &Report, pace: Pace) {
-        let figures = compare(contest.sides(threads), pace);
-        for (reference, figure) in &figures {
-            report.times(&self.cell(threads, reference), *figure);
-        }
-        let (peer, figure) = strongest(&figures);
-        report.times_and_peer(&self.cell(threads, "best"), figure, peer);
+    pub(crate) fn side<'a, K: BenchKey, L: Leases<K>>(
+        self,
+        leases: &'a L,
+        keys: &'a [K],
+    ) -> Side<'a> {
+        Side::new(L::NAME, move |Round { number, operations }| {
+            let batch = Batch { keys, threads: self.threads, seed: number, operations };
+            batch.time(leases, self.operation)
+        })
     }
 }
 
@@ -91,20 +111,21 @@ fn strongest(figures: &[(&'static str, Figure)]) -> (&'static str, Figure) {
 }
 
 /// The table and the other maps, filled with the same keys.
-struct Contest {
-    keys: usize,
-    ours: LeaseTable<u64>,
-    dashmap: Dashmap,
-    scc: Scc,
-    papaya: Papaya,
-    mutex64: Mutex64,
+struct Contest<K: BenchKey> {
+    keys: Vec<K>,
+    ours: LeaseTable<K>,
+    dashmap: Dashmap<K>,
+    scc: Scc<K>,
+    papaya: Papaya<K>,
+    mutex64: Mutex64<K>,
 }
 
-impl Contest {
+impl<K: BenchKey> Contest<K> {
     /// Fills two maps at a time, each by one thread, because this is the slowest part of the run.
-    fn new(keys: usize) -> Self {
-        let own = || (Leases::filled(keys), Leases::filled(keys));
-        let others = || (Leases::filled(keys), Leases::filled(keys), Leases::filled(keys));
+    fn new(count: usize) -> Self {
+        let keys = K::first(count);
+        let own = || (Leases::filled(&keys), Leases::filled(&keys));
+        let others = || (Leases::filled(&keys), Leases::filled(&keys), Leases::filled(&keys));
         let (ours, papaya, dashmap, scc, mutex64) = thread::scope(|scope| {
             let others = scope.spawn(others);
             let (ours, papaya) = own();
@@ -114,19 +135,13 @@ impl Contest {
         Self { keys, ours, dashmap, scc, papaya, mutex64 }
     }
 
-    fn sides(&self, threads: usize) -> Vec<Side<'_>> {
+    fn sides(&self, workload: Workload) -> Vec<Side<'_>> {
         vec![
-            cycle(&self.ours, self.keys, threads),
-            cycle(&self.dashmap, self.keys, threads),
-            cycle(&self.scc, self.keys, threads),
-            cycle(&self.papaya, self.keys, threads),
-            cycle(&self.mutex64, self.keys, threads),
+            workload.side(&self.ours, &self.keys),
+            workload.side(&self.dashmap, &self.keys),
+            workload.side(&self.scc, &self.keys),
+            workload.side(&self.papaya, &self.keys),
+            workload.side(&self.mutex64, &self.keys),
         ]
     }
-}
-
-fn cycle<L: Leases>(leases: &L, keys: usize, threads: usize) -> Side<'_> {
-    Side::new(L::NAME, move |round| {
-        leases.time_cycles(keys, threads, round.number, round.operations)
-    })
 }

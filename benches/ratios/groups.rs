@@ -14,7 +14,8 @@ use crate::measure::Pace;
 use crate::report::Report;
 use crate::{
     actors, busy, calls, cells, claims, convoy, growth, handover, held, lapse, lasting, million,
-    one_off, permits, pool, requests, runner, session_values, tail, transfers, turnover, values,
+    observed, one_off, permits, pool, requests, runner, session_values, tail, transfers, turnover,
+    values,
 };
 
 /// Tells a child process the file of its group. It has the arguments of its parent.
@@ -25,6 +26,8 @@ const CHILD: &str = "LEASEHOLD_GROUP";
 pub(crate) struct Group {
     file: &'static str,
     measure: Measure,
+    /// Whether a side is a `LeaseTable`. `--table` runs the whole group, as its sides may share their rounds.
+    pub(crate) has_table: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -33,20 +36,20 @@ enum Measure {
     OnTraces(fn(&Report, Pace, &[Trace])),
 }
 
-/// Those that the README quotes come first.
 pub(crate) const GROUPS: &[Group] = &[
-    Group::plain("calls.rs", calls::calls),
+    Group::plain("calls.rs", calls::calls).with_table(),
     Group::plain("lasting.rs", lasting::lasting),
     Group::plain("actors.rs", actors::actors),
-    Group::plain("held.rs", held::held),
-    Group::plain("tail.rs", tail::tail),
+    Group::plain("held.rs", held::held).with_table(),
+    Group::plain("tail.rs", tail::tail).with_table(),
     Group::on_traces("keyed/replay.rs", replay::scenarios),
     Group::on_traces("keyed/contended.rs", |report, pace, traces| {
         contended::contended(report, pace, traces);
     }),
     Group::plain("keyed/queued.rs", queued::queued),
-    Group::plain("cells.rs", cells::sizes),
-    Group::plain("one_off.rs", one_off::one_off_keys),
+    Group::plain("cells.rs", cells::recurring_keys).with_table(),
+    Group::plain("observed.rs", observed::observed).with_table(),
+    Group::plain("one_off.rs", one_off::one_off_keys).with_table(),
     Group::plain("values.rs", values::values),
     Group::plain("session_values.rs", session_values::session_values),
     Group::plain("pool.rs", pool::pool),
@@ -63,11 +66,11 @@ pub(crate) const GROUPS: &[Group] = &[
     Group::plain("handover.rs", handover::handover),
     Group::plain("convoy.rs", convoy::convoys),
     Group::plain("busy.rs", |report, _| busy::busy(report)),
-    Group::plain("growth.rs", growth::growth),
-    Group::plain("lapse.rs", lapse::lapses),
-    Group::plain("large/pairs.rs", pairs::time_in_pools),
+    Group::plain("growth.rs", growth::growth).with_table(),
+    Group::plain("lapse.rs", lapse::lapses).with_table(),
+    Group::plain("large/pairs.rs", pairs::time_in_pools).with_table(),
     Group::plain("keyed/footprint.rs", footprint::footprint),
-    Group::plain("turnover.rs", |report, _| turnover::turnover(report)),
+    Group::plain("turnover.rs", |report, _| turnover::turnover(report)).with_table(),
 ];
 
 /// What the process of a group has printed.
@@ -85,11 +88,15 @@ impl Output {
 
 impl Group {
     const fn plain(file: &'static str, measure: fn(&Report, Pace)) -> Self {
-        Self { file, measure: Measure::Plain(measure) }
+        Self { file, measure: Measure::Plain(measure), has_table: false }
     }
 
     const fn on_traces(file: &'static str, measure: fn(&Report, Pace, &[Trace])) -> Self {
-        Self { file, measure: Measure::OnTraces(measure) }
+        Self { file, measure: Measure::OnTraces(measure), has_table: false }
+    }
+
+    const fn with_table(self) -> Self {
+        Self { has_table: true, ..self }
     }
 
     /// Returns the group that this process was started for.

@@ -3,7 +3,7 @@
 use std::mem;
 use std::time::Instant;
 
-use bench_support::leases::{Leases, holder, key};
+use bench_support::leases::{Leases, TERM, holder, key};
 use bench_support::peers::Dashmap;
 use leasehold::table::LeaseTable;
 
@@ -20,7 +20,7 @@ pub(crate) fn growth(report: &Report, pace: Pace) {
     if !report.wants(name) {
         return;
     }
-    let sides = [grow::<LeaseTable<u64>>, grow::<Dashmap>];
+    let sides = [grow::<LeaseTable<u64>>, grow::<Dashmap<u64>>];
     let mut slowest = [Vec::new(), Vec::new()];
     for repetition in 0..pace.repetitions as u64 {
         for side in order(sides.len(), repetition) {
@@ -32,13 +32,14 @@ pub(crate) fn growth(report: &Report, pace: Pace) {
 
 /// Grants each key once without releasing it, and returns how long each grant took. The time includes two clock reads,
 /// on both sides.
-fn grow<L: Leases>() -> Vec<f64> {
+fn grow<L: Leases<u64>>() -> Vec<f64> {
     let leases = L::empty();
     // The list is written once before, so that its memory is there when it is filled.
     let mut nanos = vec![f64::MAX; KEYS];
     for (index, nanos) in nanos.iter_mut().enumerate() {
+        let key = key(index);
         let start = Instant::now();
-        let held = leases.acquire(key(index), holder(0));
+        let held = leases.acquire(&key, holder(0), TERM);
         *nanos = start.elapsed().as_nanos() as f64;
         assert!(held.is_ok(), "{}: refused the free key {index}", L::NAME);
         mem::forget(held);

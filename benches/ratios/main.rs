@@ -22,6 +22,7 @@ mod lateness;
 mod measure;
 mod memory;
 mod million;
+mod observed;
 mod one_off;
 mod permits;
 mod pool;
@@ -52,13 +53,14 @@ use report::Report;
 const HELP: &str = "\
 Compares leasehold with other maps, locks and pools, and prints one line per cell.
 
-Usage: ratios [--quick] [--only SUBSTRING] [--publish | --readme | --headline] [--chart FILE] [--trace FILE]...
-              [--key-bytes N]
+Usage: ratios [--quick] [--only SUBSTRING] [--table] [--publish | --readme | --headline] [--chart FILE]
+              [--trace FILE]... [--key-bytes N]
 
   --quick           fewer and shorter rounds: a few minutes, and less steady
   --only SUBSTRING  only the cells with this in their names, say `key1m` or `/dashmap`
+  --table           only the groups of cells in which a side is a `LeaseTable`
   --publish         measures the cells that the manual quotes, and rewrites its tables, docs/load.svg and
-                    benches/ratios/results.txt; with `--only`, the other cells keep their saved results
+                    benches/ratios/results.txt; with `--only` or `--table`, the other cells keep their saved results
   --readme          only the README's cells: prints its results, and draws its chart as docs/load.svg
   --headline        only a free key, a guarded request and contended keys, with tables: under two minutes
   --chart FILE      draws the chart of `--publish`, `--readme` or `--headline` into this SVG file
@@ -87,6 +89,7 @@ enum Mode {
 struct Options {
     mode: Mode,
     only: Option<String>,
+    is_table_only: bool,
     is_quick: bool,
     chart: Option<PathBuf>,
     traces: Vec<PathBuf>,
@@ -98,6 +101,7 @@ impl Options {
         let mut options = Self {
             mode: Mode::Cells,
             only: None,
+            is_table_only: false,
             is_quick: false,
             chart: None,
             traces: Vec::new(),
@@ -107,6 +111,7 @@ impl Options {
         while let Some(argument) = arguments.next()? {
             match argument {
                 Long("quick") => options.is_quick = true,
+                Long("table") => options.is_table_only = true,
                 Long("readme") => options.select(Mode::Readme)?,
                 Long("headline") => options.select(Mode::Headline)?,
                 Long("only") => options.only = Some(arguments.value()?.string()?),
@@ -126,8 +131,8 @@ impl Options {
         if options.mode == Mode::Cells && options.chart.is_some() {
             return Err("`--chart` needs `--publish`, `--readme` or `--headline`".into());
         }
-        if matches!(options.mode, Mode::Readme | Mode::Headline) && options.only.is_some() {
-            return Err("`--only` excludes `--readme` and `--headline`".into());
+        if matches!(options.mode, Mode::Readme | Mode::Headline) && options.is_partial() {
+            return Err("`--only` and `--table` exclude `--readme` and `--headline`".into());
         }
         Ok(options)
     }
@@ -138,6 +143,10 @@ impl Options {
         }
         self.mode = mode;
         Ok(())
+    }
+
+    fn is_partial(&self) -> bool {
+        self.only.is_some() || self.is_table_only
     }
 
     fn pace(&self) -> Pace {
@@ -173,6 +182,9 @@ impl Options {
         if self.is_quick {
             text += " --quick";
         }
+        if self.is_table_only {
+            text += " --table";
+        }
         if let Some(substring) = &self.only {
             text += &format!(" --only {substring}");
         }
@@ -195,7 +207,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     publish::losses::assert_classified();
     println!("{LEGEND}");
     match options.mode {
-        Mode::Cells => run_groups(|_| Ok(())),
+        Mode::Cells => run_groups(&options, |_| Ok(())),
         Mode::Publish | Mode::Readme => run_for_pages(&options),
         Mode::Headline => {
             let cases = keyed::headline(&options.report(), options.pace(), &traces);
@@ -208,10 +220,13 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
 }
 
-/// Runs every group, also after one has failed, and passes on the output of those with selected cells.
-fn run_groups(mut keep: impl FnMut(&str) -> Result<(), String>) -> Result<(), Box<dyn Error>> {
+/// Runs every selected group, also after one has failed, and passes on the output of those with selected cells.
+fn run_groups(
+    options: &Options,
+    mut keep: impl FnMut(&str) -> Result<(), String>,
+) -> Result<(), Box<dyn Error>> {
     let mut failures = 0;
-    for group in GROUPS {
+    for group in GROUPS.iter().filter(|group| group.has_table || !options.is_table_only) {
         let output = group.run_in_child()?;
         failures += usize::from(output.has_failed);
         if !output.text.is_empty() {
@@ -227,12 +242,11 @@ fn run_groups(mut keep: impl FnMut(&str) -> Result<(), String>) -> Result<(), Bo
 fn run_for_pages(options: &Options) -> Result<(), Box<dyn Error>> {
     let rewrites = options.mode == Mode::Publish;
     let chart = options.chart.clone().unwrap_or_else(|| path("docs/load.svg"));
-    let mut results = if options.only.is_some() { Results::load()? } else { Results::default() };
-    let mut heading = Some(Results::heading(&options.published_arguments()));
+    let mut results = if options.is_partial() { Results::load()? } else { Results::default() };
+    results.start_run(&options.published_arguments());
     // Saves after each group, so that an interrupted run keeps what it has measured.
-    let outcome = run_groups(|text| {
-        results.append(&heading.take().unwrap_or_default());
-        results.append(text);
+    let outcome = run_groups(options, |text| {
+        results.add_group(text);
         if rewrites {
             results.save()?;
         }

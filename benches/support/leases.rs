@@ -1,26 +1,28 @@
 //! A common interface of the table and the other maps, and the keys and holders of all benchmarks.
 
+use std::fmt::Debug;
 use std::hint::black_box;
 use std::ops::Range;
 use std::time::Duration;
 
-use leasehold::table::{HolderId, LeaseGuard, LeaseTable, TryAcquireError};
-
-use crate::threads::together;
+use leasehold::table::{Builder, HolderId, LeaseGuard, LeaseTable, TryAcquireError};
+use leasehold::{Key, Token};
 
 /// A term that is longer than any run.
 pub const TERM: Duration = Duration::from_secs(3600);
 
 /// A map that keeps a lease for each key.
-pub trait Leases: Sync + Sized {
+pub trait Leases<K: Key>: Sync + Sized {
     /// Its name in the cells.
     const NAME: &'static str;
     /// The result of a grant, which a release takes back.
-    type Held<'a>
+    type Held<'a>: Sync
     where
         Self: 'a;
     /// The result of a refused request.
-    type Refusal;
+    type Refusal: Debug;
+    /// A fencing token.
+    type Token: Copy + Sync;
 
     /// Returns an empty map with default settings.
     fn empty() -> Self;
@@ -28,11 +30,22 @@ pub trait Leases: Sync + Sized {
     /// Returns an empty map with room for this many keys.
     fn with_room(keys: usize) -> Self;
 
-    /// Requests the lease for [`TERM`].
-    fn acquire(&self, key: u64, holder: HolderId) -> Result<Self::Held<'_>, Self::Refusal>;
+    /// Requests a lease, without waiting.
+    fn acquire<'a>(
+        &'a self,
+        key: &'a K,
+        holder: HolderId,
+        term: Duration,
+    ) -> Result<Self::Held<'a>, Self::Refusal>;
 
     /// Returns the token of a grant.
-    fn token(held: &Self::Held<'_>) -> u64;
+    fn token(held: &Self::Held<'_>) -> Self::Token;
+
+    /// Renews a lease for [`TERM`]. Returns false if it was lost.
+    fn renew(&self, held: &Self::Held<'_>) -> bool;
+
+    /// Does the same for a caller that has only the key and the token.
+    fn renew_by_key(&self, key: &K, token: Self::Token) -> bool;
 
     /// Releases a lease.
     fn release(&self, held: Self::Held<'_>);
@@ -40,8 +53,8 @@ pub trait Leases: Sync + Sized {
     /// Grants a lease, reads its token, because a lease without a token protects nothing, and releases it. Returns
     /// false if the request was refused.
     #[inline]
-    fn grant_and_release(&self, key: u64, holder: HolderId) -> bool {
-        match self.acquire(key, holder) {
+    fn grant_and_release(&self, key: &K, holder: HolderId) -> bool {
+        match self.acquire(key, holder, TERM) {
             Ok(held) => {
                 black_box(Self::token(&held));
                 self.release(held);
@@ -54,57 +67,65 @@ pub trait Leases: Sync + Sized {
         }
     }
 
-    /// Returns a map that knows the first `keys` keys, as it has granted and released each.
-    fn filled(keys: usize) -> Self {
-        let leases = Self::with_room(keys);
-        for index in 0..keys {
-            let granted = leases.grant_and_release(key(index), holder(0));
+    /// Returns a map that knows these keys, as it has granted and released each.
+    fn filled(keys: &[K]) -> Self {
+        let leases = Self::with_room(keys.len());
+        for key in keys {
+            let granted = leases.grant_and_release(key, holder(0));
             assert!(granted, "{}: refused a free key", Self::NAME);
         }
         leases
     }
-
-    /// Times grants and releases of random keys. Each thread draws its own sequence from the first `keys` keys.
-    fn time_cycles(&self, keys: usize, threads: usize, seed: u64, operations: u64) -> Duration {
-        together(threads, operations, |thread| {
-            let mut keys = Keys::new(0..keys, seed, thread);
-            let holder = holder(thread);
-            move || {
-                // If threads draw the same key, one is refused. This counts as an operation on every side.
-                let granted = self.grant_and_release(keys.draw(), holder);
-                assert!(granted || threads > 1, "{}: refused a free key", Self::NAME);
-            }
-        })
-    }
 }
 
-impl Leases for LeaseTable<u64> {
+impl<K: Key> Leases<K> for LeaseTable<K> {
     const NAME: &'static str = "LeaseTable";
-    type Held<'a> = LeaseGuard<'a, u64>;
+    type Held<'a> = LeaseGuard<'a, K>;
     type Refusal = TryAcquireError;
+    type Token = Token;
 
     fn empty() -> Self {
         Self::new()
     }
 
     fn with_room(keys: usize) -> Self {
-        Self::builder().capacity(keys).retention(TERM).build().expect("settings that agree")
+        table_with_room(keys).build().expect("settings that agree")
     }
 
     #[inline]
-    fn acquire(&self, key: u64, holder: HolderId) -> Result<LeaseGuard<'_, u64>, TryAcquireError> {
-        self.try_acquire(&key, holder, TERM)
+    fn acquire<'a>(
+        &'a self,
+        key: &'a K,
+        holder: HolderId,
+        term: Duration,
+    ) -> Result<LeaseGuard<'a, K>, TryAcquireError> {
+        self.try_acquire(key, holder, term)
     }
 
     #[inline]
-    fn token(held: &LeaseGuard<'_, u64>) -> u64 {
-        held.token().get()
+    fn token(held: &LeaseGuard<'_, K>) -> Token {
+        held.token()
     }
 
     #[inline]
-    fn release(&self, held: LeaseGuard<'_, u64>) {
+    fn renew(&self, held: &LeaseGuard<'_, K>) -> bool {
+        held.renew(TERM).is_ok()
+    }
+
+    #[inline]
+    fn renew_by_key(&self, key: &K, token: Token) -> bool {
+        LeaseTable::renew_by_key(self, key, token, TERM).is_ok()
+    }
+
+    #[inline]
+    fn release(&self, held: LeaseGuard<'_, K>) {
         held.release().expect("the term is longer than any run");
     }
+}
+
+/// Returns the builder of a table that has room for this many keys, and evicts none.
+pub fn table_with_room<K: Key>(keys: usize) -> Builder<K> {
+    LeaseTable::builder().capacity(keys).retention(TERM)
 }
 
 /// Returns the holder id of a thread.
@@ -145,11 +166,16 @@ impl Keys {
 
     #[inline]
     pub fn draw(&mut self) -> u64 {
+        key(self.draw_index())
+    }
+
+    #[inline]
+    pub fn draw_index(&mut self) -> usize {
         self.state ^= self.state << 13;
         self.state ^= self.state >> 7;
         self.state ^= self.state << 17;
         // The upper half, scaled to an index: no division.
         let offset = ((self.state >> 32) * self.count) >> 32;
-        key(self.first + offset as usize)
+        self.first + offset as usize
     }
 }

@@ -8,6 +8,7 @@ pub mod held;
 pub mod leases;
 pub mod locks;
 pub mod peers;
+pub mod recurring;
 pub mod sessions;
 pub mod shards;
 pub mod stores;

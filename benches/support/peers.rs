@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dashmap::DashMap;
+use leasehold::Key;
 use leasehold::clock::{Clock, QuantaClock, TickRate};
 use leasehold::table::{DefaultHashBuilder, HolderId};
 
@@ -17,7 +18,7 @@ use crate::leases::{Leases, TERM};
 use crate::shards::Shards;
 
 /// The result of a grant: the key and its token.
-type Ticket = (u64, u64);
+type Ticket<'a, K> = (&'a K, u64);
 
 /// The result of a refusal: the holder, its token, and when to retry.
 type Refusal = (Option<HolderId>, u64, Duration);
@@ -70,6 +71,16 @@ impl Entry {
         Ok(token)
     }
 
+    /// Moves the deadline, if the lease with this token is still valid.
+    #[inline]
+    fn renew(&mut self, token: u64, now: u64, ticks: u64) -> bool {
+        let is_valid = self.token == token && now < self.deadline;
+        if is_valid {
+            self.deadline = now + ticks;
+        }
+        is_valid
+    }
+
     /// Releases the lease, if the token is the newest one.
     #[inline]
     fn release(&mut self, token: u64) {
@@ -80,13 +91,13 @@ impl Entry {
 }
 
 /// A map that locks one entry or more during a visit.
-pub trait LockedMap: Sync {
+pub trait LockedMap<K>: Sync {
     const NAME: &'static str;
 
     fn with_room(keys: usize) -> Self;
 
     /// Visits the entry of a key, and inserts a free one before, if there is none.
-    fn visit<R>(&self, key: u64, act: impl Fn(&mut Entry) -> R) -> R;
+    fn visit<R>(&self, key: &K, act: impl Fn(&mut Entry) -> R) -> R;
 }
 
 /// Leases in a map with locks.
@@ -95,13 +106,14 @@ pub struct Locked<M> {
     time: Time,
 }
 
-impl<M: LockedMap> Leases for Locked<M> {
+impl<K: Key, M: LockedMap<K>> Leases<K> for Locked<M> {
     const NAME: &'static str = M::NAME;
     type Held<'a>
-        = Ticket
+        = Ticket<'a, K>
     where
         Self: 'a;
     type Refusal = Refusal;
+    type Token = u64;
 
     fn empty() -> Self {
         Self::with_room(0)
@@ -112,27 +124,43 @@ impl<M: LockedMap> Leases for Locked<M> {
     }
 
     #[inline]
-    fn acquire(&self, key: u64, holder: HolderId) -> Result<Ticket, Refusal> {
-        let (now, ticks) = self.time.now_and(TERM);
+    fn acquire<'a>(
+        &'a self,
+        key: &'a K,
+        holder: HolderId,
+        term: Duration,
+    ) -> Result<Ticket<'a, K>, Refusal> {
+        let (now, ticks) = self.time.now_and(term);
         let granted = self.map.visit(key, |entry| entry.grant(now, ticks, holder));
         Ok((key, granted.map_err(|refused| self.time.refusal(refused))?))
     }
 
     #[inline]
-    fn token(&(_, token): &Ticket) -> u64 {
+    fn token(&(_, token): &Ticket<'_, K>) -> u64 {
         token
     }
 
     #[inline]
-    fn release(&self, (key, token): Ticket) {
+    fn renew(&self, &(key, token): &Ticket<'_, K>) -> bool {
+        self.renew_by_key(key, token)
+    }
+
+    #[inline]
+    fn renew_by_key(&self, key: &K, token: u64) -> bool {
+        let (now, ticks) = self.time.now_and(TERM);
+        self.map.visit(key, |entry| entry.renew(token, now, ticks))
+    }
+
+    #[inline]
+    fn release(&self, (key, token): Ticket<'_, K>) {
         self.map.visit(key, |entry| entry.release(token));
     }
 }
 
 /// `dashmap`. If known keys were also visited through `entry`, a million of them would take 1.6 times as long.
-pub type Dashmap = Locked<DashMap<u64, Entry, DefaultHashBuilder>>;
+pub type Dashmap<K> = Locked<DashMap<K, Entry, DefaultHashBuilder>>;
 
-impl LockedMap for DashMap<u64, Entry, DefaultHashBuilder> {
+impl<K: Key> LockedMap<K> for DashMap<K, Entry, DefaultHashBuilder> {
     const NAME: &'static str = "dashmap";
 
     fn with_room(keys: usize) -> Self {
@@ -140,18 +168,18 @@ impl LockedMap for DashMap<u64, Entry, DefaultHashBuilder> {
     }
 
     #[inline]
-    fn visit<R>(&self, key: u64, act: impl Fn(&mut Entry) -> R) -> R {
-        match self.get_mut(&key) {
+    fn visit<R>(&self, key: &K, act: impl Fn(&mut Entry) -> R) -> R {
+        match self.get_mut(key) {
             Some(mut entry) => act(&mut entry),
-            None => act(&mut self.entry(key).or_default()),
+            None => act(&mut self.entry(key.clone()).or_default()),
         }
     }
 }
 
 /// `scc`. Its `update_sync` is a little faster than `get_sync` and `entry_sync`.
-pub type Scc = Locked<scc::HashMap<u64, Entry, DefaultHashBuilder>>;
+pub type Scc<K> = Locked<scc::HashMap<K, Entry, DefaultHashBuilder>>;
 
-impl LockedMap for scc::HashMap<u64, Entry, DefaultHashBuilder> {
+impl<K: Key> LockedMap<K> for scc::HashMap<K, Entry, DefaultHashBuilder> {
     const NAME: &'static str = "scc";
 
     fn with_room(keys: usize) -> Self {
@@ -159,20 +187,20 @@ impl LockedMap for scc::HashMap<u64, Entry, DefaultHashBuilder> {
     }
 
     #[inline]
-    fn visit<R>(&self, key: u64, act: impl Fn(&mut Entry) -> R) -> R {
-        match self.update_sync(&key, |_, entry| act(entry)) {
+    fn visit<R>(&self, key: &K, act: impl Fn(&mut Entry) -> R) -> R {
+        match self.update_sync(key, |_, entry| act(entry)) {
             Some(result) => result,
-            None => act(self.entry_sync(key).or_default().get_mut()),
+            None => act(self.entry_sync(key.clone()).or_default().get_mut()),
         }
     }
 }
 
 /// 64 maps of the standard library, each with its own mutex.
-pub type Mutex64 = Locked<Maps64>;
+pub type Mutex64<K> = Locked<Maps64<K>>;
 
-type Maps64 = Shards<HashMap<u64, Entry, DefaultHashBuilder>, 64>;
+type Maps64<K> = Shards<HashMap<K, Entry, DefaultHashBuilder>, 64>;
 
-impl LockedMap for Maps64 {
+impl<K: Key> LockedMap<K> for Maps64<K> {
     const NAME: &'static str = "mutex64";
 
     fn with_room(keys: usize) -> Self {
@@ -180,26 +208,27 @@ impl LockedMap for Maps64 {
     }
 
     #[inline]
-    fn visit<R>(&self, key: u64, act: impl Fn(&mut Entry) -> R) -> R {
-        let mut map = self.lock(&key);
-        match map.get_mut(&key) {
+    fn visit<R>(&self, key: &K, act: impl Fn(&mut Entry) -> R) -> R {
+        let mut map = self.lock(key);
+        match map.get_mut(key) {
             Some(entry) => act(entry),
-            None => act(map.entry(key).or_default()),
+            None => act(map.entry(key.clone()).or_default()),
         }
     }
 }
 
 /// `papaya`, which returns shared references, so the entry consists of atomics. With `compute`, which makes a new entry
 /// for each change, it takes one and a half to four times as long; with a mutex in the entry, up to a tenth longer.
-pub struct Papaya {
-    map: papaya::HashMap<u64, AtomicEntry, DefaultHashBuilder>,
+pub struct Papaya<K> {
+    map: papaya::HashMap<K, AtomicEntry, DefaultHashBuilder>,
     time: Time,
 }
 
-impl Leases for Papaya {
+impl<K: Key> Leases<K> for Papaya<K> {
     const NAME: &'static str = "papaya";
-    type Held<'a> = Ticket;
+    type Held<'a> = Ticket<'a, K>;
     type Refusal = Refusal;
+    type Token = u64;
 
     fn empty() -> Self {
         Self::with_room(0)
@@ -216,25 +245,41 @@ impl Leases for Papaya {
     }
 
     #[inline]
-    fn acquire(&self, key: u64, holder: HolderId) -> Result<Ticket, Refusal> {
-        let (now, ticks) = self.time.now_and(TERM);
+    fn acquire<'a>(
+        &'a self,
+        key: &'a K,
+        holder: HolderId,
+        term: Duration,
+    ) -> Result<Ticket<'a, K>, Refusal> {
+        let (now, ticks) = self.time.now_and(term);
         let map = self.map.pin();
-        let entry = match map.get(&key) {
+        let entry = match map.get(key) {
             Some(entry) => entry,
-            None => map.get_or_insert_with(key, AtomicEntry::default),
+            None => map.get_or_insert_with(key.clone(), AtomicEntry::default),
         };
         let granted = entry.grant(now, ticks, holder);
         Ok((key, granted.map_err(|refused| self.time.refusal(refused))?))
     }
 
     #[inline]
-    fn token(&(_, token): &Ticket) -> u64 {
+    fn token(&(_, token): &Ticket<'_, K>) -> u64 {
         token
     }
 
     #[inline]
-    fn release(&self, (key, token): Ticket) {
-        if let Some(entry) = self.map.pin().get(&key) {
+    fn renew(&self, &(key, token): &Ticket<'_, K>) -> bool {
+        self.renew_by_key(key, token)
+    }
+
+    #[inline]
+    fn renew_by_key(&self, key: &K, token: u64) -> bool {
+        let (now, ticks) = self.time.now_and(TERM);
+        self.map.pin().get(key).is_some_and(|entry| entry.renew(token, now, ticks))
+    }
+
+    #[inline]
+    fn release(&self, (key, token): Ticket<'_, K>) {
+        if let Some(entry) = self.map.pin().get(key) {
             entry.release(token);
         }
     }
@@ -250,7 +295,7 @@ struct AtomicEntry {
 
 impl AtomicEntry {
     const VACANT: u64 = 0;
-    /// A thread has been granted the lease and still writes the fields. Other threads spin.
+    /// A thread grants or renews the lease, and still writes the fields. Other threads spin.
     const CLAIMED: u64 = 1;
     const HELD: u64 = 2;
 
@@ -280,6 +325,12 @@ impl AtomicEntry {
                 Ordering::Relaxed,
             );
             if claim.is_ok() {
+                // Relaxed: the claim has acquired any renewal since the first load.
+                if state % 4 == Self::HELD && now <= self.deadline.load(Ordering::Relaxed) {
+                    // Release: passes that renewal on to the next claim.
+                    self.state.store(state, Ordering::Release);
+                    continue;
+                }
                 // Relaxed, both: the release store after them publishes them.
                 self.holder.store(holder.get(), Ordering::Relaxed);
                 self.deadline.store(now + ticks, Ordering::Relaxed);
@@ -287,6 +338,28 @@ impl AtomicEntry {
                 return Ok(token);
             }
         }
+    }
+
+    /// Moves the deadline, if the lease with this token is still valid.
+    #[inline]
+    fn renew(&self, token: u64, now: u64, ticks: u64) -> bool {
+        let held = token * 4 + Self::HELD;
+        let claimed = token * 4 + Self::CLAIMED;
+        // Acquire: pairs with the release stores of `HELD`, for the deadline. Relaxed on failure: nothing is read.
+        let claim =
+            self.state.compare_exchange(held, claimed, Ordering::Acquire, Ordering::Relaxed);
+        if claim.is_err() {
+            return false;
+        }
+        // Relaxed: the claim excludes other writers.
+        let is_valid = now < self.deadline.load(Ordering::Relaxed);
+        if is_valid {
+            // Relaxed: the store of the state publishes it.
+            self.deadline.store(now + ticks, Ordering::Relaxed);
+        }
+        // Release: pairs with the acquire operations in `grant`.
+        self.state.store(held, Ordering::Release);
+        is_valid
     }
 
     /// Releases the lease, if the token is the newest one.

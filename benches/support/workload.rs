@@ -1,5 +1,6 @@
-//! The keys of the keyed-lock benchmarks, which are generated before the timing starts.
+//! The keys of the benchmarks, which are generated before the timing starts.
 
+use std::borrow::Borrow;
 use std::fmt::Debug;
 
 use leasehold::Key;
@@ -16,6 +17,17 @@ pub trait BenchKey: Key + Debug {
     fn of(index: usize) -> Self {
         Self::from_number(key(index))
     }
+
+    /// Returns the keys with the first `count` indices.
+    fn first(count: usize) -> Vec<Self> {
+        (0..count).map(Self::of).collect()
+    }
+
+    /// Returns one of the [`first`](Self::first) keys.
+    #[inline]
+    fn pick(keys: &[Self], index: usize) -> impl Borrow<Self> {
+        &keys[index]
+    }
 }
 
 impl BenchKey for u64 {
@@ -23,6 +35,21 @@ impl BenchKey for u64 {
 
     fn from_number(number: u64) -> Self {
         number
+    }
+
+    /// Computes the key, because a load from a long list would add a cache miss.
+    #[inline]
+    fn pick(_: &[Self], index: usize) -> impl Borrow<Self> {
+        key(index)
+    }
+}
+
+/// A UUID.
+impl BenchKey for u128 {
+    const NAME: &str = "u128";
+
+    fn from_number(number: u64) -> Self {
+        Self::from(number).wrapping_mul(0x9E37_79B9_7F4A_7C15_F39C_C060_5CED_C835)
     }
 }
 

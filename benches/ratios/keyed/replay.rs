@@ -134,7 +134,7 @@ pub(super) fn traces(
             }
         }
     }
-    // A mean has no single peer, so the README quotes the first workload: integer keys, with one request in flight.
+    // A mean has no single peer, so the overview quotes the first workload: integer keys, with one request in flight.
     for (bars, lock) in parts.iter().zip(Lock::OURS) {
         report.times_and_peer(&cell_name(&typical, lock), bars[0].figure, bars[0].peer);
     }

@@ -28,6 +28,7 @@ const SUBJECTS: &[(&str, &str)] = &[
     ("handover/*", "a `Lease`'s handover"),
     ("held_table_*", "a `LeaseTable` request beside held keys"),
     ("held_u64_*", "a `Leases` request beside held keys"),
+    ("histograms_*", "a `LeaseTable` renewal with histograms"),
     ("keyed_*_lock/best", "a free `KeyedLock` key"),
     ("keyed_*", "a free `Leases` key"),
     ("lapse_sessions_*/cpu", "a `Sessions` insert and expiry"),
@@ -37,9 +38,13 @@ const SUBJECTS: &[(&str, &str)] = &[
     ("one_off_*", "a one-off `LeaseTable` key"),
     ("permits_*", "a `Permit`"),
     ("pool_*", "a `Pool` closure"),
+    ("reject_*", "a rejected `LeaseTable` request"),
+    ("renew_*", "a `LeaseTable` renewal"),
     ("requests_*", "a `KeyedRwLock` request"),
     ("runner_*", "a `Claims` job"),
     ("sessions_*", "a `Sessions` call"),
+    ("subscription_*", "a `LeaseTable` grant and release with a subscription"),
+    ("takeover_*", "a `LeaseTable` takeover"),
     ("transfers_*_leases/dashmap", "a `Leases` request for two keys"),
     ("transfers_*_lock/dashmap", "a `KeyedLock` request for two keys"),
     ("values_guard*", "a `LockedMap` update"),
@@ -89,6 +94,7 @@ const BASELINES: &[(&str, Option<&str>)] = &[
     ("*/fresh", None),
     ("*/lock", None),
     ("*/loop", None),
+    ("*/plain", None),
     ("*/two", None),
 ];
 
@@ -150,7 +156,7 @@ impl Comparison {
     /// Returns the comparisons that a page shows with this field of a cell.
     fn shown_by(cell: &str, field: Field) -> Vec<Self> {
         match field {
-            Field::Ratio | Field::Ours | Field::Baseline => {
+            Field::Ratio | Field::Ours | Field::Baseline | Field::NamedBaseline => {
                 Vec::from_iter(Self::with_baseline(cell))
             }
             Field::P50 | Field::P999 | Field::Max => Self::of_latency(cell, field),
@@ -233,13 +239,19 @@ impl Comparison {
             Source::Quotient { ours, .. } => lookup(CONDITIONS, ours, "CONDITIONS"),
             Source::Handwritten(_) => "",
         };
+        let reader = match &self.source {
+            Source::Cell(cell) if matches("lapse_sessions_received_*", cell) => {
+                ", through `Sessions::expired`"
+            }
+            _ => "",
+        };
         let Some(times) = self.times(results) else { return format!("{subject} is {UNMEASURED}") };
         let [ours, theirs] = times.map(duration);
-        let mut phrase = format!("{subject}{condition}, {ours} ({peer}: {theirs})");
+        let mut phrase = format!("{subject}{condition}{reader}: {ours} vs {theirs} for {peer}");
         // A percentile alone hides the stalls beyond it, on either side.
         if let Source::Quotient { ours, theirs, field: Field::P999 } = &self.source {
             let [ours, theirs] = [ours, theirs].map(|cell| results.show(cell, Field::Max));
-            phrase += &format!(", with a maximum of {ours} ({peer}: {theirs})");
+            phrase += &format!(" (maximum: {ours} vs {theirs})");
         }
         phrase
     }
@@ -291,7 +303,7 @@ pub(super) fn cells() -> Vec<String> {
     Comparison::all().into_iter().flat_map(cells).collect()
 }
 
-/// Returns the largest losses as a part of a sentence.
+/// Returns the largest losses as a list, one per line.
 pub(super) fn largest(results: &Results) -> String {
     // A missing cell may be the worst, so it shows as unmeasured.
     let ratio =
@@ -304,10 +316,10 @@ pub(super) fn largest(results: &Results) -> String {
     for loss in losses {
         if named.len() < NAMED && !named.contains(&loss.words.subject) {
             named.push(loss.words.subject);
-            phrases.push(loss.phrase(results));
+            phrases.push(format!("- {}", loss.phrase(results)));
         }
     }
-    phrases.join("; ")
+    phrases.join("\n")
 }
 
 /// Returns the cells that the tables show, and that match a pattern.

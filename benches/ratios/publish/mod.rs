@@ -10,13 +10,18 @@ mod passages;
 pub(crate) mod results;
 mod tables;
 
+use bench_support::recurring::Operation;
+
 use self::results::{Field, Results};
 use crate::{load, path, save};
 
 pub(crate) const README: Page =
     Page { file: "README.md", tables: &[], passages: &[passages::SUMMARY] };
-const PERFORMANCE: Page =
-    Page { file: "docs/performance.md", tables: tables::PERFORMANCE, passages: &[passages::RUN] };
+const PERFORMANCE: Page = Page {
+    file: "docs/performance.md",
+    tables: tables::PERFORMANCE,
+    passages: &[passages::RUN, passages::OVERVIEW, passages::EXCLUSIONS],
+};
 const OPERATIONS: Page =
     Page { file: "docs/operations.md", tables: &[tables::TURNOVER], passages: &[] };
 pub(crate) const MANUAL: &[Page] = &[README, PERFORMANCE, OPERATIONS];
@@ -104,8 +109,9 @@ impl Table {
         if name.starts_with("runner_threads_") && name.ends_with("/apalis") {
             return None;
         }
-        // These cells have no suffix for one thread.
-        Some(if name.starts_with("grant_release_") { name.replace("_t1", "") } else { name })
+        // The cells of the table's recurring keys have no suffix for one thread.
+        let is_recurring = Operation::ALL.iter().any(|it| name.starts_with(it.name()));
+        Some(if is_recurring { name.replace("_t1", "") } else { name })
     }
 
     /// Returns the cell and the field of each entry in a row.
@@ -152,14 +158,17 @@ struct Line {
 
 enum Value {
     Cell(&'static str, Field),
+    /// Our time and the baseline's.
+    Versus(&'static str),
     /// Three columns: our time, the fastest of the peers in these cells, and its time.
     FastestPeer(&'static [&'static str]),
-    /// The [largest losses](losses) to peers.
+    /// The [largest losses](losses) to peers, as a list.
     Losses,
     /// The largest ratio that the tables show for the cells that match this pattern.
     LargestRatio(&'static str),
     /// A sentence with the command and the machine.
     Provenance,
+    Machines,
 }
 
 impl Value {
@@ -167,10 +176,11 @@ impl Value {
     fn shown(&self) -> Vec<(String, Field)> {
         match *self {
             Self::Cell(cell, field) => vec![(cell.to_owned(), field)],
+            Self::Versus(cell) => vec![(cell.to_owned(), Field::Ratio)],
             Self::FastestPeer(cells) => {
                 cells.iter().map(|&it| (it.to_owned(), Field::Ratio)).collect()
             }
-            Self::Losses | Self::LargestRatio(_) | Self::Provenance => Vec::new(),
+            Self::Losses | Self::LargestRatio(_) | Self::Provenance | Self::Machines => Vec::new(),
         }
     }
 
@@ -185,6 +195,9 @@ impl Value {
     fn show(&self, results: &Results) -> String {
         match *self {
             Self::Cell(cell, field) => results.show(cell, field),
+            Self::Versus(cell) => {
+                [Field::Ours, Field::Baseline].map(|it| results.show(cell, it)).join(" vs ")
+            }
             Self::FastestPeer(cells) => {
                 // A missing cell may be that of the fastest, so it shows as unmeasured.
                 let ratio = |cell| results.get(cell, Field::Ratio).unwrap_or(f64::INFINITY);
@@ -193,14 +206,13 @@ impl Value {
                 let [ours, theirs] =
                     [Field::Ours, Field::Baseline].map(|it| results.show(cell, it));
                 let peer = match results.peer(cell) {
-                    // This peer is no crate.
-                    Some("mutex64") => "sharded `HashMap`s".into(),
                     Some(name) => format!("`{name}`"),
                     None => losses::peer(cell).expect("the baseline is a peer").into(),
                 };
                 format!("{ours} | {peer} | {theirs}")
             }
             Self::Provenance => results.provenance(),
+            Self::Machines => results.machines(),
             Self::Losses => losses::largest(results),
             Self::LargestRatio(pattern) => losses::largest_ratio(results, pattern),
         }

@@ -1,7 +1,7 @@
 //! The generated text outside the manual's tables: the words of each line, and the cells of its values.
 
-use super::Value::{Cell, FastestPeer, LargestRatio, Losses, Provenance};
-use super::results::Field::{Requests, Stalls};
+use super::Value::{Cell, FastestPeer, LargestRatio, Losses, Machines, Provenance, Versus};
+use super::results::Field::{Ours, Requests, Stalls};
 use super::{Line, Passage, Value};
 
 const fn line(text: &'static str, values: &'static [Value]) -> Line {
@@ -10,28 +10,19 @@ const fn line(text: &'static str, values: &'static [Value]) -> Line {
 
 pub(super) const RUN: Passage = Passage { name: "run", lines: &[line("{}", &[Provenance])] };
 
-/// The README's results: an operation for each row of its table "Choosing a type".
-pub(super) const SUMMARY: Passage = Passage {
-    name: "results",
+/// A typical operation of each type but the table.
+pub(super) const OVERVIEW: Passage = Passage {
+    name: "overview",
     lines: &[
         line("| Operation | Our time | Fastest peer | Its time |", &[]),
         line("|---|---|---|---|", &[]),
         line(
-            "| `LeaseTable`: acquire and release one of 1,024 recurring integer keys | {} |",
-            &[FastestPeer(&["grant_release_key1k/best"])],
-        ),
-        line("| The same, two threads | {} |", &[FastestPeer(&["grant_release_key1k_t2/best"])]),
-        line(
-            "| The same, one thread and a million keys | {} |",
-            &[FastestPeer(&["grant_release_key1m/best"])],
-        ),
-        line(
-            "| `Leases`: acquire and release a free integer key, recurring or new | {} |",
+            "| `Leases`: acquire and release a free `u64` key, recurring or new | {} |",
             &[FastestPeer(&["keyed_typical_t1_shared/best"])],
         ),
         line("| The same, two threads | {} |", &[FastestPeer(&["keyed_typical_t2_shared/best"])]),
         line(
-            "| `KeyedLock`: the same integer keys, one thread | {} |",
+            "| `KeyedLock`: the same keys, one thread | {} |",
             &[FastestPeer(&["keyed_typical_t1_lock/best"])],
         ),
         line(
@@ -58,8 +49,84 @@ pub(super) const SUMMARY: Passage = Passage {
             &[FastestPeer(&["runner_tasks_backlog/apalis"])],
         ),
         line("", &[]),
+    ],
+};
+
+/// The comparisons of run times that the ranking of losses leaves out.
+pub(super) const EXCLUSIONS: Passage = Passage {
+    name: "exclusions",
+    lines: &[
         line(
-            "- **Stalls on busy CPUs:** {} of {} requests to `LeaseTable` took over 1 ms, {} of {} to `Leases`, \
+            "- A table with a [retention of 100 ms](#expiry-lateness), which we advise against for a TTL of 1 s. \
+             It takes up to {} the peer's time.",
+            &[LargestRatio("lapse_table_tenth_*")],
+        ),
+        line(
+            "- `Claims` against a bare channel, which cannot redeliver a job. It takes up to {} the channel's time.",
+            &[LargestRatio("*/channel")],
+        ),
+        line("", &[]),
+    ],
+};
+
+/// The README's results. The table has a row for each operation, whichever side wins it.
+pub(super) const SUMMARY: Passage = Passage {
+    name: "results",
+    lines: &[
+        line(
+            "| `LeaseTable` vs the fastest peer | `u64`, 1 thread | `u64`, 2 threads | `String`, 1 thread | `String`, 2 threads |",
+            &[],
+        ),
+        line("|---|---|---|---|---|", &[]),
+        line(
+            "| Acquire and release | {} | {} | {} | {} |",
+            &[
+                Versus("grant_release_key1k/best"),
+                Versus("grant_release_key1k_t2/best"),
+                Versus("grant_release_key1k_string/best"),
+                Versus("grant_release_key1k_string_t2/best"),
+            ],
+        ),
+        line(
+            "| Renew | {} | {} | {} | {} |",
+            &[
+                Versus("renew_key1k/best"),
+                Versus("renew_key1k_t2/best"),
+                Versus("renew_key1k_string/best"),
+                Versus("renew_key1k_string_t2/best"),
+            ],
+        ),
+        line(
+            "| Reject a held key | {} | {} | {} | {} |",
+            &[
+                Versus("reject_key1k/best"),
+                Versus("reject_key1k_t2/best"),
+                Versus("reject_key1k_string/best"),
+                Versus("reject_key1k_string_t2/best"),
+            ],
+        ),
+        line(
+            "| Take over an expired lease | {} | {} | {} | {} |",
+            &[
+                Versus("takeover_key1k/best"),
+                Versus("takeover_key1k_t2/best"),
+                Versus("takeover_key1k_string/best"),
+                Versus("takeover_key1k_string_t2/best"),
+            ],
+        ),
+        line("", &[]),
+        line(
+            "Each is the time of one operation on one of 1,024 recurring keys, on {}.",
+            &[Machines],
+        ),
+        line(
+            "A new key needs an insertion, so acquiring and releasing it takes {} for sharded `HashMap`s. \
+             `Leases` is made for such keys, and takes {}.",
+            &[Versus("one_off_u64_t1/maps"), Cell("calls_leases_new/clock", Ours)],
+        ),
+        line("", &[]),
+        line(
+            "**Stalls on busy CPUs:** {} of {} requests to `LeaseTable` took over 1 ms, {} of {} to `Leases`, \
              and {} of {} to `dashmap`. This test, on the right of the chart, is `dashmap`'s worst case: \
              every key is new, so every request takes a write lock.",
             &[
@@ -71,16 +138,9 @@ pub(super) const SUMMARY: Passage = Passage {
                 Cell("tail_equal_dashmap", Requests),
             ],
         ),
-        line(
-            "- **Largest losses** to a peer, by ratio, in the [full results](docs/performance.md): {}.",
-            &[Losses],
-        ),
-        line(
-            "  That leaves out build time, memory, comparisons among our own types, \
-             a table that evicts keys sooner than we advise (up to {} the peer's time), \
-             and `Claims` against a bare channel, which cannot redeliver a job (up to {}).",
-            &[LargestRatio("lapse_table_tenth_*"), LargestRatio("*/channel")],
-        ),
-        line("- {}", &[Provenance]),
+        line("", &[]),
+        line("**Our three [largest losses](docs/performance.md#largest-losses)** to a peer:", &[]),
+        line("", &[]),
+        line("{}", &[Losses]),
     ],
 };

@@ -13,30 +13,70 @@ pub(super) const UNMEASURED: &str = "unmeasured";
 
 #[derive(Default)]
 pub(crate) struct Results {
-    text: String,
+    /// The oldest comes first.
+    runs: Vec<Run>,
+}
+
+struct Run {
+    /// The command and the machine.
+    heading: String,
+    /// The lines of each group of cells.
+    groups: Vec<String>,
 }
 
 impl Results {
+    /// Reads the file, in which blank lines separate the headings and the groups.
     pub(crate) fn load() -> Result<Self, String> {
-        Ok(Self { text: load(&path(FILE))? })
+        let text = load(&path(FILE))?.replace("\r\n", "\n");
+        let mut runs = Vec::new();
+        for paragraph in text.trim().split("\n\n") {
+            if let Some(heading) = paragraph.strip_prefix(RUN) {
+                runs.push(Run { heading: heading.into(), groups: Vec::new() });
+            } else {
+                let run = runs.last_mut().ok_or(format!("{FILE} must start with `{RUN}`"))?;
+                run.groups.push(paragraph.into());
+            }
+        }
+        Ok(Self { runs })
     }
 
     pub(crate) fn save(&self) -> Result<(), String> {
-        save(&path(FILE), &self.text)
+        let text = |run: &Run| format!("{RUN}{}\n\n{}\n", run.heading, run.groups.join("\n\n"));
+        let runs = Vec::from_iter(self.runs_with_results().map(text));
+        save(&path(FILE), &runs.join("\n"))
     }
 
-    /// Returns the line that starts the output of a run on this machine.
-    pub(crate) fn heading(arguments: &str) -> String {
-        format!("{RUN}`cargo bench --bench ratios -- {arguments}` on {}\n", machine())
+    /// Starts a run on this machine.
+    pub(crate) fn start_run(&mut self, arguments: &str) {
+        let heading = format!("`cargo bench --bench ratios -- {arguments}` on {}", machine());
+        self.runs.push(Run { heading, groups: Vec::new() });
     }
 
-    pub(crate) fn append(&mut self, lines: &str) {
-        self.text += lines;
+    /// Adds the output of a group to the current run, and removes the earlier outputs whose cells it all replaces.
+    pub(crate) fn add_group(&mut self, lines: &str) {
+        let (current, earlier) = self.runs.split_last_mut().expect("a run has started");
+        let is_replaced = |cell: &str| cells_in(lines).any(|(name, _)| name == cell);
+        for run in earlier {
+            run.groups.retain(|group| !cells_in(group).all(|(name, _)| is_replaced(name)));
+        }
+        current.groups.push(lines.trim().into());
+    }
+
+    fn runs_with_results(&self) -> impl Iterator<Item = &Run> {
+        self.runs.iter().filter(|run| !run.groups.is_empty())
+    }
+
+    /// Returns the machines of the runs.
+    pub(super) fn machines(&self) -> String {
+        let headings = self.runs_with_results().filter_map(|run| run.heading.split_once("` on "));
+        let mut machines = Vec::from_iter(headings.map(|(_, machine)| machine));
+        machines.dedup();
+        machines.join(" and ")
     }
 
     /// Returns a sentence that names every run with results here.
     pub(super) fn provenance(&self) -> String {
-        let runs = Vec::from_iter(self.text.lines().filter_map(|line| line.strip_prefix(RUN)));
+        let runs = Vec::from_iter(self.runs_with_results().map(|run| run.heading.as_str()));
         if runs.is_empty() {
             return "`cargo bench --bench ratios -- --publish` fills these tables.".into();
         }
@@ -45,8 +85,9 @@ impl Results {
 
     /// Returns the fields in the latest line of a cell.
     fn fields(&self, cell: &str) -> Option<&str> {
-        let start = format!("cell {cell} ");
-        self.text.lines().rev().find_map(|line| line.strip_prefix(&start))
+        let groups = self.runs.iter().flat_map(|run| &run.groups);
+        let mut cells = groups.rev().flat_map(|group| cells_in(group));
+        cells.find(|&(name, _)| name == cell).map(|(_, fields)| fields)
     }
 
     pub(crate) fn has(&self, cell: &str) -> bool {
@@ -60,7 +101,13 @@ impl Results {
 
     /// Returns a value as the pages show it.
     pub(super) fn show(&self, cell: &str, field: Field) -> String {
-        self.get(cell, field).map_or(UNMEASURED.into(), |value| field.format(value))
+        let Some(value) = self.get(cell, field) else { return UNMEASURED.into() };
+        let text = field.format(value);
+        if let Field::NamedBaseline = field {
+            let (_, baseline) = cell.split_once('/').expect("the cell has a baseline");
+            return format!("`{}`, {text}", self.peer(cell).unwrap_or(baseline));
+        }
+        text
     }
 
     pub(super) fn get(&self, cell: &str, field: Field) -> Option<f64> {
@@ -72,11 +119,18 @@ impl Results {
     }
 }
 
+/// Returns the name and the fields of each cell in the output of a group.
+fn cells_in(lines: &str) -> impl Iterator<Item = (&str, &str)> {
+    lines.lines().filter_map(|line| line.strip_prefix("cell ")?.split_once(' '))
+}
+
 /// A value in the line of a cell.
 #[derive(Clone, Copy)]
 pub(super) enum Field {
     Ours,
     Baseline,
+    /// The baseline's time, after its name.
+    NamedBaseline,
     Ratio,
     OursBytes,
     BaselineBytes,
@@ -98,7 +152,7 @@ impl Field {
     fn name(self) -> Option<&'static str> {
         Some(match self {
             Self::Ours => "ours_ns",
-            Self::Baseline => "ref_ns",
+            Self::Baseline | Self::NamedBaseline => "ref_ns",
             Self::Ratio => "ratio",
             Self::OursBytes => "ours_bytes",
             Self::BaselineBytes => "ref_bytes",
@@ -116,7 +170,12 @@ impl Field {
 
     pub(super) fn format(self, value: f64) -> String {
         match self {
-            Self::Ours | Self::Baseline | Self::P50 | Self::P999 | Self::Max => duration(value),
+            Self::Ours
+            | Self::Baseline
+            | Self::NamedBaseline
+            | Self::P50
+            | Self::P999
+            | Self::Max => duration(value),
             // A loss is bold.
             Self::Ratio if value > 1.005 => format!("**{value:.2}**"),
             Self::Ratio => format!("{value:.2}"),

@@ -4,6 +4,9 @@ use super::results::Field;
 use super::{Column, Table};
 
 pub(super) const PERFORMANCE: &[Table] = &[
+    TABLE_OPERATIONS,
+    TABLE,
+    OBSERVED,
     CALLS,
     RENEWALS,
     MILLION,
@@ -18,7 +21,6 @@ pub(super) const PERFORMANCE: &[Table] = &[
     REQUESTS,
     SESSIONS,
     LATENESS,
-    TABLE,
     POOL,
     RUNNER,
     OTHERS,
@@ -36,7 +38,7 @@ const THREADS: &[Column] =
 
 const CALLS: Table = Table {
     name: "calls",
-    heading: "One thread, integer keys",
+    heading: "One thread, `u64` keys",
     columns: &[
         column("`Leases`", &["leases"], Field::Ours),
         column("`LeaseTable`", &["table"], Field::Ours),
@@ -269,17 +271,68 @@ const LATENESS: Table = Table {
     saved_only: &["lapse_table_half_steady/*"],
 };
 
+const TIMES_BY_THREADS: &[Column] = &[
+    column("One thread", &["_t1"], Field::Ours),
+    column("Peer", &["_t1"], Field::NamedBaseline),
+    column("Ratio", &["_t1"], Field::Ratio),
+    column("Two threads", &["_t2"], Field::Ours),
+    column("Peer", &["_t2"], Field::NamedBaseline),
+    column("Ratio", &["_t2"], Field::Ratio),
+];
+
+const TABLE_OPERATIONS: Table = Table {
+    name: "table_operations",
+    heading: "Operation | Key",
+    columns: TIMES_BY_THREADS,
+    rows: &[
+        ("Grant and release | `u64`", "grant_release_key1k*/best"),
+        ("Grant and release | `u128`", "grant_release_key1k_u128*/best"),
+        ("Grant and release | `String`", "grant_release_key1k_string*/best"),
+        ("`renew` | `u64`", "renew_key1k*/best"),
+        ("`renew` | `u128`", "renew_key1k_u128*/best"),
+        ("`renew` | `String`", "renew_key1k_string*/best"),
+        ("`renew_by_key` | `u64`", "renew_by_key_key1k*/best"),
+        ("`renew_by_key` | `u128`", "renew_by_key_key1k_u128*/best"),
+        ("`renew_by_key` | `String`", "renew_by_key_key1k_string*/best"),
+        ("Rejection | `u64`", "reject_key1k*/best"),
+        ("Rejection | `u128`", "reject_key1k_u128*/best"),
+        ("Rejection | `String`", "reject_key1k_string*/best"),
+        ("Takeover | `u64`", "takeover_key1k*/best"),
+        ("Takeover | `u128`", "takeover_key1k_u128*/best"),
+        ("Takeover | `String`", "takeover_key1k_string*/best"),
+    ],
+    saved_only: &[],
+};
+
 const TABLE: Table = Table {
     name: "table",
     heading: "Keys",
-    columns: THREADS,
+    columns: TIMES_BY_THREADS,
     rows: &[
         ("16 recurring", "grant_release_key16*/best"),
-        ("1,024 recurring", "grant_release_key1k*/best"),
         ("65,536 recurring", "grant_release_key64k*/best"),
+        ("The same, strings", "grant_release_key64k_string*/best"),
         ("1,000,000 recurring", "grant_release_key1m*/best"),
         ("One-off", "one_off_u64*/maps"),
         ("One-off, 30,000 held", "one_off_u64_30000*/maps"),
+    ],
+    saved_only: &[],
+};
+
+const OBSERVED: Table = Table {
+    name: "observed",
+    heading: "Setting, operation | Key",
+    columns: &[
+        column("With it", &["plain"], Field::Ours),
+        column("Without", &["plain"], Field::Baseline),
+        column("Ratio", &["plain"], Field::Ratio),
+        column("Ratio to `dashmap`", &["dashmap"], Field::Ratio),
+    ],
+    rows: &[
+        ("Histograms, `renew` | `u64`", "histograms_u64/*"),
+        ("Histograms, `renew` | `String`", "histograms_string/*"),
+        ("A subscription, grant and release | `u64`", "subscription_u64/*"),
+        ("A subscription, grant and release | `String`", "subscription_string/*"),
     ],
     saved_only: &[],
 };
@@ -296,10 +349,11 @@ const POOL: Table = Table {
     ],
     rows: &[
         ("1, none", "pool_tasks1_0us*"),
+        ("64, none", "pool_tasks64_0us*"),
         ("1,024, none", "pool_tasks1024_0us*"),
         ("64, 10 µs", "pool_tasks64_10us*"),
     ],
-    saved_only: &["pool_tasks64_0us*"],
+    saved_only: &[],
 };
 
 const RUNNER: Table = Table {
