@@ -4,7 +4,7 @@
 build_cost_limits=.ci/build-cost.limits
 
 # Prints the compiler and the counts of the library and of three programs: one lease with its own key type, the README's
-# first example, and a pool.
+# first example of `Leases`, and a pool.
 count_build_cost() {
     local user=$scratch/cost target=$PWD/target/build-cost name
     mkdir -p "$user/src/bin"

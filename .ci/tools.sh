@@ -124,11 +124,14 @@ __declspec(dllexport) int ProcessPrng(void *to, unsigned long long bytes) { retu
 C
 }
 
-# readme_program README DIR: makes the README's first example the program of a package that lacks only its manifest.
+# readme_program README DIR: makes the README's first example of `Leases` the program of a package that lacks only
+# its manifest.
 readme_program() {
     mkdir -p "$2/src"
     cp Cargo.lock "$2"
-    awk '/^```/ && inside { exit } inside; /^```rust$/ { inside = 1 }' "$1" >"$2/src/main.rs"
+    awk '/^```/ && code ~ /Leases::new/ { printf "%s", code; exit }
+        /^```/ { inside = ($0 == "```rust"); code = ""; next }
+        inside { code = code $0 "\n" }' "$1" >"$2/src/main.rs"
 }
 
 # with_cfg tiny|loom|shuttle COMMAND ARGS...: runs cargo on that build of the library.

@@ -1,9 +1,32 @@
-//! Leases for threads and async tasks: keyed locks with a TTL and fencing tokens. An uncontended lease is lock-free.
+//! A lock-free lease table: keyed locks with a TTL and fencing tokens, for threads and async tasks.
 //!
-//! A worker that hangs while holding a mutex blocks the others forever. A lease stays valid for at least one *term* (its
-//! TTL) after the last renewal (its heartbeat). Within 1.25 terms it passes to the next waiter. Each lease carries a
-//! *fencing token* larger than all earlier ones for its resource, so the resource can reject a slow worker's late write
-//! once a successor has presented its token.
+//! A worker that hangs while holding a mutex blocks the others forever. A *lease* expires unless its holder renews it
+//! within a *term* (its TTL), and then another worker takes over. Each lease carries a *fencing token* larger than all
+//! earlier ones for its resource, so the resource can reject a slow worker's late write once a successor has presented
+//! its token.
+//!
+//! A [`LeaseTable`] grants, renews or releases a recurring key with one CAS:
+//!
+//! ```
+//! use leasehold::table::{HolderId, LeaseTable};
+//! use std::{thread::sleep, time::Duration};
+//!
+//! let table = LeaseTable::<String>::new();
+//! let ttl = Duration::from_secs(1);
+//!
+//! let first = table.try_acquire("report", HolderId::new(1)?, ttl)?; // Never waits.
+//! first.renew(ttl)?; // The heartbeat.
+//! assert!(table.try_acquire("report", HolderId::new(2)?, ttl).is_err()); // The key is held.
+//!
+//! sleep(2 * ttl); // Worker 1 hangs, and its lease expires.
+//! let second = table.try_acquire("report", HolderId::new(2)?, ttl)?; // Worker 2 takes over.
+//! assert!(second.token() > first.token());
+//! assert!(first.renew(ttl).is_err());
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! To wait for a key, use [`Leases`]. Its leases stay valid for at least one term after the last renewal, and pass to
+//! the next waiter within 1.25 terms.
 //!
 //! ```
 //! use leasehold::{LeasedMap, Leases};
@@ -93,14 +116,9 @@
 //!
 //! # Choosing a type
 //!
-//! | You need | Use |
-//! |---|---|
-//! | a lock per key with a TTL and a FIFO queue | [`Leases`] |
-//! | a mutex per key that never expires | [`KeyedLock`], [`KeyedRwLock`], [`LockedMap`] |
-//! | entries that expire unless a client comes back | [`Sessions`] |
-//! | background jobs with retries | [`claims::Claims`] |
-//! | blocking calls that may hang | [`Pool`] |
-//! | a lock with a TTL for keys that recur, without waiting | [`table::LeaseTable`] |
+//! Use a [`LeaseTable`] if keys recur and a request for a held key should fail, and [`Leases`] if keys
+//! come and go or requests should wait. The guide [compares them](docs::guide#choosing-a-type) with [`KeyedLock`], which
+//! never expires, [`Sessions`], the job queue [`Claims`](claims::Claims) and the thread [`Pool`].
 //!
 //! Start with the [guide](docs::guide). The [manual](docs) also covers [`permits`], [single flight](Flights),
 //! [leader election](leadership), [service discovery](registry), [`shards`] and [read leases](reads).
@@ -154,6 +172,8 @@
 //! | come and go, such as request or job ids, even with 100,000 held | [`Leases`] | the index neither inserts nor evicts keys |
 //! | the same, without a TTL | [`KeyedLock`] | it also reads no clock |
 //! | recur, such as a fixed set of accounts or partitions | [`table::LeaseTable`] | a known key takes one CAS, but a new one an insertion |
+//!
+//! A subscription to a table's releases has [a cost](docs::performance#histograms-and-subscriptions) that can outweigh its lead.
 //!
 //! If you only store values with deadlines, a sharded map with locks is usually faster on average. It has no fencing
 //! tokens or queues, and on busy CPUs its slowest calls wait for preempted threads. See the [measurements](docs::performance).

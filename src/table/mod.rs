@@ -1,9 +1,9 @@
-//! The low-level lease table, for recurring keys and custom clocks or hashers.
+//! The lock-free lease table: a holder, a deadline and a fencing token for each key.
 //!
-//! Most programs use [`Leases`](crate::Leases), which waits, keeps idle leases, and reports how a lease ended.
-//! Use the table to:
+//! A [`LeaseTable`] grants, renews or releases a recurring key with one CAS. Its requests never wait: to queue for a key, or
+//! to keep a lease while idle, use [`Leases`](crate::Leases). Use the table to:
 //!
-//! - acquire keys that recur with the least overhead, through [`try_acquire`](LeaseTable::try_acquire) or a cached
+//! - acquire keys that recur, through [`try_acquire`](LeaseTable::try_acquire) or a cached
 //!   [`Resource`]. For keys that come and go, `Leases` is [faster](crate::docs::performance);
 //! - [inspect](LeaseTable::inspect), [iterate over](LeaseTable::iter) or [revoke](LeaseTable::revoke) leases;
 //! - configure the capacity, clock, hasher, sweeper or listener with a [`Builder`], and then call
@@ -20,6 +20,7 @@
 //! let me = HolderId::mint();
 //! let lease = table.try_acquire("report.pdf", me, Duration::from_secs(30))?;
 //! assert!(table.try_acquire("report.pdf", HolderId::mint(), Duration::from_secs(30)).is_err());
+//! lease.renew(Duration::from_secs(30))?; // The heartbeat.
 //! lease.release()?; // Or drop it.
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
