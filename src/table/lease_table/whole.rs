@@ -211,8 +211,8 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     ///
     /// The first subscription scans every slot of the table, and starts the [sweeper](crate::table::Builder::sweeper)'s
     /// thread, so that expired leases are reported in time. While there are subscriptions, each release is reported,
-    /// so a grant and release takes [several times as long](crate::docs::performance). To leave releases out, see
-    /// [`Builder::events`](crate::table::Builder::events).
+    /// so a grant and release takes [several times as long](crate::docs::performance#histograms-and-subscriptions).
+    /// To leave releases out, see [`Builder::events`](crate::table::Builder::events).
     ///
     /// The whole buffer is allocated at once. While it is full, new events are dropped and
     /// [counted](Subscription::lost).
