@@ -204,6 +204,12 @@ impl Stripes {
         Pinned::new(stripe.map(|stripe| &stripe.pinned), &self.spares)
     }
 
+    /// Like [`pin`](Self::pin), without another lookup of the stripe.
+    #[inline(always)]
+    pub(crate) fn pin_during<'a>(&'a self, peek: &Peek<'a>) -> Pinned<'a> {
+        Pinned::new(Some(&peek.0.pinned), &self.spares)
+    }
+
     /// Pins without allocating a stripe, for a thread that may not use the table again.
     pub(crate) fn pin_once(&self) -> Pinned<'_> {
         Pinned::new(None, &self.spares)

@@ -24,7 +24,7 @@ use crate::key::Key;
 use crate::key::into_key::IntoKey;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::pin::Pinned;
-use crate::table::engine::insert::{NewKey, NoSlot};
+use crate::table::engine::insert::{NewKey, NoSlot, SearchStart};
 use crate::table::engine::linked::{LinkedPeek, PinnedPeek};
 use crate::table::engine::shard::Ctx;
 use crate::table::engine::state::Engine;
@@ -77,8 +77,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             {
                 return Ok(lease(handle));
             }
-            if let Some(held) = self.refuse_peeked(found, request, &peek) {
-                return Err(TryAcquireError::Held(held));
+            if let Some(refusal) = self.refuse_peeked(found, request) {
+                return Err(self.refused(refusal, &peek));
             }
         }
         cold_path();
@@ -104,9 +104,17 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             cold_path();
             return self.acquire_pinned(hash, key, holder, ticks, None).map(lease);
         };
-        let Some(found) = linked.find(hash, key) else {
-            cold_path();
-            return self.acquire_linked_new(linked, hash, key, holder, ticks).map(lease);
+        // Step 1 of an insertion, so that a new key needs no second search.
+        let seen = linked.page().insertion();
+        let found = match linked.find_first(hash, key) {
+            Ok(found) => found,
+            Err(first) => {
+                cold_path();
+                let start = SearchStart { seen, first };
+                return self
+                    .acquire_linked_new(linked, start, hash, key, (holder, ticks))
+                    .map(lease);
+            }
         };
         // The term counts from after the key's `Eq`.
         let request = Request { holder, ticks, now: self.clock.now() };
@@ -115,23 +123,23 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         {
             return Ok(lease(handle));
         }
-        if let Some(held) = self.refuse_peeked(found, request, linked.peek()) {
-            return Err(TryAcquireError::Held(held));
+        if let Some(refusal) = self.refuse_peeked(found, request) {
+            return Err(self.refused(refusal, linked.peek()));
         }
         cold_path();
         let at = (found.index, found.word);
         self.acquire_linked_found(linked, at, hash, key, (holder, ticks), request.now).map(lease)
     }
 
-    /// Continues a linked peek that has missed the key, in the same page.
+    /// Continues a linked peek that has not found the key, from where its search has stopped.
     #[inline(never)]
     fn acquire_linked_new<Q>(
         &self,
         linked: LinkedPeek<'_, K>,
+        start: SearchStart,
         hash: Hash,
         key: &Q,
-        holder: HolderId,
-        ticks: u64,
+        (holder, ticks): (HolderId, u64),
     ) -> Result<Handle, TryAcquireError>
     where
         K: Borrow<Q>,
@@ -139,7 +147,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         for<'k> &'k Q: IntoKey<K>,
     {
         let PinnedPeek { linked, pinned } = &self.add_pin(linked);
-        self.acquire_in(linked.page(), hash, key, (holder, ticks), None, pinned)
+        self.acquire_in((linked.page(), start), hash, key, (holder, ticks), None, pinned)
     }
 
     /// Continues a linked peek from the slot that it has found, for example with a takeover.
@@ -160,7 +168,10 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     {
         let PinnedPeek { linked, pinned } = &self.add_pin(linked);
         let found = SlotRef::new(linked.page(), index, word);
-        self.acquire_found(&found, hash, key, Request { holder, ticks, now }, pinned)
+        match self.grant(&found, hash, Request { holder, ticks, now }, pinned) {
+            Some(done) => done,
+            None => self.acquire_slow(hash, key, holder, ticks, pinned),
+        }
     }
 
     /// Continues a peek that has missed an integer. The parameters are not a [`Request`], as for
@@ -205,14 +216,14 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         for<'k> &'k Q: IntoKey<K>,
     {
         let pinned = self.pin();
-        self.acquire_in(self.page(hash, &pinned), hash, key, (holder, ticks), now, &pinned)
+        self.acquire_in(self.start_search(hash, &pinned), hash, key, (holder, ticks), now, &pinned)
     }
 
     /// Grants a resource by key, starting in its page, which the caller protects.
     #[cfg_attr(not(debug_assertions), inline(always))]
     fn acquire_in<Q>(
         &self,
-        page: &Page<K>,
+        start: (&Page<K>, SearchStart),
         hash: Hash,
         key: &Q,
         (holder, ticks): (HolderId, u64),
@@ -224,7 +235,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         Q: std::hash::Hash + Eq + ?Sized,
         for<'k> &'k Q: IntoKey<K>,
     {
-        let Some((found, now)) = self.find_or_insert_once(page, hash, key, now, pinned) else {
+        let Some((found, now)) = self.find_or_insert_once(start, hash, key, now, pinned) else {
             return self.acquire_slow(hash, key, holder, ticks, pinned);
         };
         let request = Request { holder, ticks, now };
@@ -234,6 +245,17 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         }
     }
 
+    /// Pins the page of a hash, and takes step 1 of an insertion there.
+    #[inline(always)]
+    pub(super) fn start_search<'g>(
+        &self,
+        hash: Hash,
+        pinned: &'g Pinned,
+    ) -> (&'g Page<K>, SearchStart) {
+        let page = self.page(hash, pinned);
+        (page, SearchStart { seen: page.insertion(), first: hash.home() })
+    }
+
     /// Finds a key in its protected page, or inserts it where the search ended. Returns `None` if anything interferes.
     ///
     /// Also returns the time from which the term counts, which is after the key was compared and cloned. That takes no
@@ -241,7 +263,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn find_or_insert_once<'g, Q>(
         &'g self,
-        page: &'g Page<K>,
+        (page, SearchStart { seen, first }): (&'g Page<K>, SearchStart),
         hash: Hash,
         key: &Q,
         now: Option<u64>,
@@ -254,8 +276,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     {
         let now = || now.unwrap_or_else(|| self.clock.now());
         let shard = self.shard(hash);
-        let seen = page.insertion();
-        let miss = match page.search_to_insert(hash, key, pinned) {
+        let miss = match page.search_to_insert(hash, first, key, pinned) {
             Ok((index, word)) => return Some((SlotRef::new(page, index, word), now())),
             Err(miss) => miss,
         };
@@ -364,8 +385,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             {
                 return Ok(handle);
             }
-            if let Some(held) = self.refuse_peeked(found, request, &peek) {
-                return Err(TryAcquireError::Held(held));
+            if let Some(refusal) = self.refuse_peeked(found, request) {
+                return Err(self.refused(refusal, &peek));
             }
         }
         drop(peek);

@@ -4,6 +4,7 @@ use core::borrow::Borrow;
 use core::hash::BuildHasher;
 
 use crate::clock::Clock;
+use crate::counters::stripes::Counter;
 use crate::error::{Lost, RenewError};
 use crate::id::Token;
 use crate::key::Key;
@@ -12,7 +13,6 @@ use crate::table::engine::renew::{RenewAttempt, Renewal, RenewalKind};
 use crate::table::engine::state::Engine;
 use crate::table::store::hash::Hash;
 use crate::table::store::page::Page;
-use crate::table::store::slot;
 use crate::table::store::slot_ref::SlotRef;
 use crate::table::store::word::{Word, identity_incarnation, token_parts};
 
@@ -108,45 +108,27 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         Q: Eq + ?Sized,
     {
         if let Some(linked) = self.begin_linked_peek(hash) {
-            if let Some(found) = linked.find(hash, key) {
-                // The term counts from after the key's `Eq`.
-                let time = found.page.time(self.clock.now());
-                let is_own = slot::token(found.slot.identity(), found.word.stamp()) == token;
-                if is_own && self.renew_peeked(found, time, ticks, None, linked.peek()) {
+            let attempt = match linked.find(hash, key) {
+                Some(found) if !found.word.is_frozen() => {
+                    let renewal = Renewal { kind: RenewalKind::Extend, ticks, ahead: 0 };
+                    self.renew_token(&found, token, renewal)
+                }
+                None if !linked.page().insertion().is_frozen() => {
+                    RenewAttempt::Failed(Lost::Gone.into())
+                }
+                // The page may have successors.
+                _ => RenewAttempt::Again,
+            };
+            match attempt {
+                RenewAttempt::Renewed(_) | RenewAttempt::Unchanged => {
+                    linked.peek().count(Counter::Renewal);
                     return Ok(());
                 }
-                if let Some(done) = self.renew_linked_found(&{ found }, token, ticks, time) {
-                    return done;
-                }
-            } else if !linked.page().insertion().is_frozen() {
-                return self.count_renewal(Err(Lost::Gone.into()));
+                RenewAttempt::Failed(error) => return self.count_renewal(Err(error)),
+                RenewAttempt::Again | RenewAttempt::OutOfRange => {}
             }
         }
         self.renew_by_key_pinned((hash, key), token, ticks, RenewalKind::Extend)
-    }
-
-    /// Continues a linked peek from the slot that it has found, usually to say why the lease cannot be renewed. Returns
-    /// `None` if the caller must search again.
-    #[cold]
-    #[inline(never)]
-    fn renew_linked_found(
-        &self,
-        found: &SlotRef<'_, K>,
-        token: Token,
-        ticks: u64,
-        time: u64,
-    ) -> Option<Result<(), RenewError>> {
-        if found.word.is_frozen() {
-            // The copy may have issued the token.
-            return None;
-        }
-        let renewal = Renewal { kind: RenewalKind::Extend, ticks, ahead: 0 };
-        let done = match self.renew_token(found, token, renewal, time) {
-            RenewAttempt::Renewed(_) | RenewAttempt::Unchanged => Ok(()),
-            RenewAttempt::Failed(error) => Err(error),
-            RenewAttempt::Again | RenewAttempt::OutOfRange => return None,
-        };
-        Some(self.count_renewal(done))
     }
 
     /// Finds the lease with a key and a token under a pin, and renews it for `ticks` from now.
@@ -162,8 +144,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let pinned = self.pin();
         let done = loop {
             let Some(found) = self.find_slot(at, &pinned) else { break Err(Lost::Gone.into()) };
-            let time = found.page.time(self.clock.now());
-            match self.renew_token(&found, token, renewal, time) {
+            match self.renew_token(&found, token, renewal) {
                 RenewAttempt::Renewed(_) | RenewAttempt::Unchanged => break Ok(()),
                 RenewAttempt::Failed(error) => break Err(error),
                 RenewAttempt::Again => {}
@@ -175,13 +156,9 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
     /// Like [`renew_found`](Self::renew_found), for a token from outside. The word is not frozen.
     #[inline(always)]
-    fn renew_token(
-        &self,
-        found: &SlotRef<'_, K>,
-        token: Token,
-        renewal: Renewal,
-        time: u64,
-    ) -> RenewAttempt {
+    fn renew_token(&self, found: &SlotRef<'_, K>, token: Token, renewal: Renewal) -> RenewAttempt {
+        // The term counts from after the key's `Eq`.
+        let time = found.page.time(self.clock.now());
         match issued_stamp(found, token) {
             Some(stamp) => self.renew_found(found, stamp, renewal, time),
             None => RenewAttempt::Failed(Lost::Gone.into()),

@@ -96,8 +96,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         keep: impl FnOnce(Handle) -> FirstTry,
     ) -> FirstTry {
         let pinned = self.pin();
-        let page = self.page(hash, &pinned);
-        let Some((found, now)) = self.find_or_insert_once(page, hash, key, now, &pinned) else {
+        let start = self.start_search(hash, &pinned);
+        let Some((found, now)) = self.find_or_insert_once(start, hash, key, now, &pinned) else {
             return FirstTry::Skipped;
         };
         let request = Request { holder, ticks, now };

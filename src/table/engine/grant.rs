@@ -15,6 +15,7 @@ use crate::clock::Clock;
 use crate::counters::measures::Measure;
 use crate::counters::stripes::{Counter, Peek, Tally};
 use crate::error::{Held, TryAcquireError};
+use crate::id::{HolderId, Token};
 use crate::key::Key;
 use crate::sync::pin::Pinned;
 use crate::table::engine::hand_over::HandOverFrom;
@@ -38,6 +39,14 @@ pub(crate) enum Attempt {
     Refused(Word),
     /// The slot or its page has changed: the caller searches again.
     Again,
+}
+
+/// The lease because of which a request was refused.
+pub(crate) struct Refusal {
+    holder: Option<HolderId>,
+    token: Token,
+    /// After this time another request can succeed.
+    ticks: u64,
 }
 
 /// The report of a lease that a grant has ended. It is emitted when this is dropped: after the grant was finished, so
@@ -88,12 +97,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// The holder and the deadline are read between two looks at the word. If it is the same, they belong to it
     /// (invariant P4).
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(super) fn refuse_peeked(
-        &self,
-        found: SlotRef<'_, K>,
-        request: Request,
-        peek: &Peek<'_>,
-    ) -> Option<Held> {
+    pub(crate) fn refuse_peeked(&self, found: SlotRef<'_, K>, request: Request) -> Option<Refusal> {
         let SlotRef { page, slot, word, .. } = found;
         if !word.is_plainly_leased() {
             return None;
@@ -101,11 +105,19 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let holder = slot.recorded_holder(word.stamp())?;
         let token = slot::token(slot.identity(), word.stamp());
         let ticks = page.ticks_until(past(word.tick()), request.now)?;
-        if !slot.is_still(word) {
-            return None;
-        }
+        slot.is_still(word).then_some(Refusal { holder, token, ticks })
+    }
+
+    /// Counts a refusal and makes the error. Inlined, so that the error is made where it is returned.
+    #[inline(always)]
+    pub(crate) fn refused(
+        &self,
+        Refusal { holder, token, ticks }: Refusal,
+        peek: &Peek<'_>,
+    ) -> TryAcquireError {
         peek.count(Counter::Refusal);
-        Some(Held { holder, token, retry_after: self.rate.duration_ceil(ticks), waiters: 0 })
+        let retry_after = self.rate.duration_ceil(ticks);
+        TryAcquireError::Held(Held { holder, token, retry_after, waiters: 0 })
     }
 
     /// Exchanges the word of a grantable slot for a lease, in one attempt. Returns `None` if the slot has changed, is
@@ -210,7 +222,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Grants or refuses the slot that was found. Returns `None` if the caller must search again.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn grant(
         &self,
         found: &SlotRef<'_, K>,
@@ -241,7 +253,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Makes one attempt at the slot that was found. An attempt that is refused is not counted: the caller may wait.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn attempt(
         &self,
         found: &SlotRef<'_, K>,

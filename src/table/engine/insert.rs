@@ -36,6 +36,14 @@ pub(crate) enum NoSlot {
     Exhausted,
 }
 
+/// An insertion that has taken step 1, and perhaps a part of step 2.
+#[derive(Clone, Copy)]
+pub(super) struct SearchStart {
+    pub(super) seen: InsertionWord,
+    /// The slot at which the search continues.
+    pub(super) first: usize,
+}
+
 /// How an attempt to insert into a page ended.
 enum Insertion<'g, K> {
     /// The slot of the key, found or made.
@@ -252,7 +260,7 @@ where
                 return Insertion::Frozen;
             }
             // 2. Search for the key.
-            let miss = match page.search_to_insert(hash, key, ctx.pinned) {
+            let miss = match page.search_to_insert(hash, hash.home(), key, ctx.pinned) {
                 Ok((_, word)) if word.is_frozen() => return Insertion::Frozen,
                 Ok((index, word)) => return Insertion::Found(SlotRef::new(page, index, word)),
                 Err(miss) => miss,

@@ -12,7 +12,7 @@ use crate::counters::stripes::{HazardGuard, Peek};
 use crate::sync::pin::Pinned;
 use crate::table::engine::state::Engine;
 use crate::table::store::hash::Hash;
-use crate::table::store::page::Page;
+use crate::table::store::page::{Candidate, Page};
 use crate::table::store::slot_ref::SlotRef;
 
 /// A page, and the hazard pointer that was fenced and confirmed for it.
@@ -65,7 +65,8 @@ impl<K, S, C> Engine<K, S, C> {
     /// Adds a pin to a linked peek. This costs no fence.
     #[inline(always)]
     pub(super) fn add_pin<'a>(&'a self, linked: LinkedPeek<'a, K>) -> PinnedPeek<'a, K> {
-        PinnedPeek { linked, pinned: self.pin() }
+        let pinned = self.stripes.pin_during(&linked.hazard);
+        PinnedPeek { linked, pinned }
     }
 }
 
@@ -82,11 +83,35 @@ impl<K, H> LinkedPage<'_, K, H> {
         K: Borrow<Q>,
         Q: Eq + ?Sized,
     {
-        let page = self.page;
+        let first = match self.find_first(hash, key) {
+            Ok(found) => return Some(found),
+            Err(first) => first,
+        };
         // SAFETY: `self.hazard` was fenced and confirmed for this page.
-        let (index, word) = unsafe { page.search_protected(hash, key) }?;
+        let (index, word) = unsafe { self.page.search_from(hash, first, key) }?;
+        Some(SlotRef::new(self.page, index, word))
+    }
+
+    /// Like [`find`](Self::find), but compares at most one key, so that no call is inside a loop. The error is the index at
+    /// which the search continues.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(super) fn find_first<Q>(&self, hash: Hash, key: &Q) -> Result<SlotRef<'_, K>, usize>
+    where
+        K: Borrow<Q>,
+        Q: Eq + ?Sized,
+    {
+        let page = self.page;
+        let index = match page.first_candidate(hash) {
+            Candidate::Tagged(index) => index,
+            Candidate::Other(index) => return Err(index),
+        };
         // SAFETY: the index is from a probe of the page.
-        Some(SlotRef { page, slot: unsafe { page.slot_at(index) }, index, word })
+        let slot = unsafe { page.slot_at(index) };
+        // SAFETY: `self.hazard` was fenced and confirmed for this page.
+        match unsafe { slot.word_of(key) } {
+            Some(word) => Ok(SlotRef { page, slot, index, word }),
+            None => Err(index),
+        }
     }
 }
 

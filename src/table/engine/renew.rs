@@ -3,14 +3,14 @@
 //! [`Word::renew`] decides every renewal, and one of two functions carries that out. Their callers differ only in how
 //! they find the slot: by a [handle](super::hold), a [grant](super::by_grant) or a [key](super::by_key).
 //!
-//! - [`renew_peeked`](Engine::renew_peeked) extends a valid lease during a peek.
-//! - [`renew_found`](Engine::renew_found) handles every case, in a page that is protected.
+//! - [`renew_peeked`](Engine::renew_peeked) extends a valid lease during a plain peek.
+//! - [`renew_found`](Engine::renew_found) handles every case, in a page that a pin or a linked peek protects.
 
 use core::hash::BuildHasher;
 use core::time::Duration;
 
 use crate::clock::Clock;
-use crate::counters::measures::Measure;
+use crate::counters::measures::{Measure, Measures};
 use crate::counters::stripes::{Counter, Peek};
 use crate::error::{Lost, RenewError};
 use crate::key::Key;
@@ -110,7 +110,9 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 if let Some(handle) = handle {
                     handle.note_renewal(next, time);
                 }
-                self.stripes.measure(Measure::RenewalRemaining, || word.tick() - time);
+                if let Some(measures) = self.stripes.measures() {
+                    Self::sample_renewal(measures, word.tick() - time);
+                }
             }
             // There is nothing to store, so a second load validates it (invariant P4).
             RenewStep::Unchanged if slot.is_still(word) => {}
@@ -118,6 +120,13 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         }
         peek.count(Counter::Renewal);
         true
+    }
+
+    /// Samples the ticks that a lease had left. Unlike [`Measures::add`], this is compiled into the program, which reaches
+    /// its thread-locals in half as many instructions.
+    #[inline(never)]
+    fn sample_renewal(measures: &Measures, remaining: u64) {
+        measures.add_inline(Measure::RenewalRemaining, remaining);
     }
 }
 
@@ -174,6 +183,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         self.renew_pinned(handle.local_id(), renewal, Some(handle))
     }
 
+    #[inline]
     pub(super) fn count_renewal(&self, done: Result<(), RenewError>) -> Result<(), RenewError> {
         let counter = if done.is_ok() { Counter::Renewal } else { Counter::Stale };
         // A closing lease is still the caller's: its renewal is neither.

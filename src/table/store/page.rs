@@ -69,18 +69,6 @@ impl Hash {
         let low = (self.bits() & ((1 << HOME_BITS) - 1)) as usize;
         (low * SLOTS) >> HOME_BITS
     }
-
-    /// Returns the index that follows another in the order of [`Page::probe`].
-    #[inline(always)]
-    const fn probe_after(self, index: usize) -> usize {
-        let odd = self.home() & 1;
-        next_wrapping(index ^ odd) ^ odd
-    }
-}
-
-#[inline(always)]
-const fn next_wrapping(index: usize) -> usize {
-    if index + 1 == SLOTS { 0 } else { index + 1 }
 }
 
 /// Prefetches a page's header and the two cache lines in which a search for the hash begins, while the caller reads the
@@ -130,6 +118,13 @@ pub(crate) struct Miss {
     pub(crate) free: Option<usize>,
     /// Whether the key has left more than [`DEAD_MAX`] dead slots in the page.
     pub(crate) is_worn: bool,
+}
+
+/// The index of a [first candidate](Page::first_candidate).
+pub(crate) enum Candidate {
+    /// The slot has the tag, and so nearly always the key.
+    Tagged(usize),
+    Other(usize),
 }
 
 impl<K> Page<K> {
@@ -382,7 +377,7 @@ impl<K> Page<K> {
             }
             left -= 1;
             let index = next ^ odd;
-            next = next_wrapping(next);
+            next = if next + 1 == SLOTS { 0 } else { next + 1 };
             // SAFETY: `next` stays below `SLOTS`, which is even, so flipping the lowest bit stays below it too.
             Some((index, unsafe { self.slot_at(index) }))
         })
@@ -398,31 +393,49 @@ impl<K> Page<K> {
         Q: Eq + ?Sized,
     {
         // SAFETY: the caller is pinned.
-        unsafe { self.search_protected(hash, key) }
+        unsafe { self.search_from(hash, hash.home(), key) }
     }
 
-    /// Does the work of [`search`](Self::search).
+    /// Returns the first slot that a search cannot pass by its identity alone: it has the hash's tag, or may be free. If
+    /// there is none, returns the home. A search may start there.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(crate) fn first_candidate(&self, hash: Hash) -> Candidate {
+        // Most keys are at their home, and are found there without the loop over the page.
+        let home = hash.home();
+        if hash.is_tag_of(self.slots[home].identity()) {
+            return Candidate::Tagged(home);
+        }
+        for (index, slot) in self.probe(hash) {
+            match slot.identity() {
+                identity if hash.is_tag_of(identity) => return Candidate::Tagged(index),
+                identity if identity_incarnation(identity) == 0 => return Candidate::Other(index),
+                _ => {}
+            }
+        }
+        Candidate::Other(home)
+    }
+
+    /// Does the work of [`search`](Self::search), from the home or the [first candidate](Self::first_candidate) on.
     ///
     /// # Safety
     ///
     /// A hazard pointer that was fenced and confirmed protects the page.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(crate) unsafe fn search_protected<Q>(&self, hash: Hash, key: &Q) -> Option<(usize, Word)>
+    pub(crate) unsafe fn search_from<Q>(
+        &self,
+        hash: Hash,
+        first: usize,
+        key: &Q,
+    ) -> Option<(usize, Word)>
     where
         K: Borrow<Q>,
         Q: Eq + ?Sized,
     {
-        // Not `probe`, whose state would be saved around each call of the key's `Eq`.
-        let mut index = hash.home();
-        loop {
-            // SAFETY: a home and its successors are below `SLOTS`.
-            let slot = unsafe { self.slot_at(index) };
+        for (index, slot) in self.probe_from(hash, first) {
             let identity = slot.identity();
             if hash.is_tag_of(identity) {
-                let word = slot.word();
-                let is_living = word.is_published() && !word.is_dead();
-                // SAFETY: the slot is published, and by the contract its page is protected.
-                if is_living && unsafe { slot.with_key(|k| k.borrow() == key) } {
+                // SAFETY: by the contract.
+                if let Some(word) = unsafe { slot.word_of(key) } {
                     return Some((index, word));
                 }
             }
@@ -430,19 +443,17 @@ impl<K> Page<K> {
             if identity == 0 && slot.word().is_never_used() {
                 return None;
             }
-            index = hash.probe_after(index);
-            if index == hash.home() {
-                return None;
-            }
         }
+        None
     }
 
     /// Searches like [`search`](Self::search), and on a miss also returns where to insert the key. This is step 2 of
-    /// an insertion.
+    /// an insertion. `first` is the home, or a [first candidate](Self::first_candidate) that was found after step 1.
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn search_to_insert<Q>(
         &self,
         hash: Hash,
+        first: usize,
         key: &Q,
         _pinned: &Pinned,
     ) -> Result<(usize, Word), Miss>
@@ -451,7 +462,7 @@ impl<K> Page<K> {
         Q: Eq + ?Sized,
     {
         let (mut free, mut dead) = (None, 0);
-        for (index, slot) in self.probe(hash) {
+        for (index, slot) in self.probe_from(hash, first) {
             let identity = slot.identity();
             if identity_incarnation(identity) == 0 {
                 // The slot is unused, was given back, or is just being claimed. Only the first case ends the search.

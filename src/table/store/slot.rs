@@ -7,6 +7,8 @@
 //! So such a thread loads the word first, then what it needs, and then either exchanges that word or looks whether it
 //! is still the same ([`Slot::is_still`]). Only then does what it read count (invariant P4).
 
+use core::borrow::Borrow;
+
 use crate::id::{HolderId, Token};
 use crate::key::KeyCell;
 use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
@@ -204,6 +206,22 @@ impl<K> Slot<K> {
     pub(crate) fn is_holder_recorded(&self, word: Word) -> bool {
         // Acquire: pairs with the Release of `record_holder`, so that the next winner's store comes after that one.
         word::holder_parts(self.holder.load(Ordering::Acquire)).0 == word.stamp()
+    }
+
+    /// Returns the word if the slot is published, is not dead, and has this key.
+    ///
+    /// # Safety
+    ///
+    /// A hazard pointer that was fenced and confirmed protects the page.
+    #[inline(always)]
+    pub(crate) unsafe fn word_of<Q: Eq + ?Sized>(&self, key: &Q) -> Option<Word>
+    where
+        K: Borrow<Q>,
+    {
+        let word = self.word();
+        let is_living = word.is_published() && !word.is_dead();
+        // SAFETY: the slot is published, and by the contract its page is protected.
+        (is_living && unsafe { self.with_key(|own| own.borrow() == key) }).then_some(word)
     }
 
     /// Returns whether the slot can be granted by a single exchange: it is vacant, its page is not being replaced, no

@@ -78,8 +78,8 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
         // Without room, the key gets no slot: rejected clients must not use memory.
         while self.room.full().is_none() {
             // 1. Find the slot, or make one.
-            let page = engine.page(hash, pinned);
-            let (found, now) = match engine.find_or_insert_once(page, hash, key, None, pinned) {
+            let start = engine.start_search(hash, pinned);
+            let (found, now) = match engine.find_or_insert_once(start, hash, key, None, pinned) {
                 Some(found) => found,
                 None => {
                     let ctx = engine.ctx(engine.clock.now(), pinned);
