@@ -1,24 +1,65 @@
-//! The operations on leases, one file each.
+//! The operations on leases.
 //!
-//! They are methods of two types: `Shard`, for what concerns one shard, and `Engine`, which all handles of a table
+//! A lease is one 64-bit word, in a slot of a page. Every change is a CAS of that word, in `Slot::transition`. Pages are
+//! replaced and their memory is reused, so an operation protects its page with a hazard pointer, in one of three ways:
+//!
+//! | | Fence | May read | Begins in |
+//! |---|---|---|---|
+//! | a **peek** | only when the thread moves to another page | atomics, which a CAS or a second load of the word validates | `begin_peek` |
+//! | a [**linked peek**](linked) | always; the next peek there needs none | all of one page, including its keys | `begin_linked_peek` |
+//! | a **pin** | for each page | any pages, which it may also replace | `pin` |
+//!
+//! A call starts with a peek, and pins only if it finds something unusual. `docs/internals/protocol.md` has the proofs.
+//!
+//! # A grant
+//!
+//! 1. `acquire` in [`acquire`] hashes the key and finds its slot: in a peek for a 64-bit integer, and otherwise in a linked one.
+//! 2. `try_grant` in [`grant`] takes a vacant slot. `grant_vacant` makes the CAS and schedules the expiry, and `finish_grant`
+//!    stores the holder and returns the handle.
+//! 3. Otherwise `refuse_peeked` rejects the request, or `attempt` takes over an expired lease. A new key is first
+//!    [inserted](insert).
+//!
+//! # A renewal
+//!
+//! 1. `renew` in [`renew`] peeks at the handle's slot, and checks that it still has the handle's word.
+//! 2. `renew_peeked` makes the CAS to the later deadline. The timer wheel is not touched.
+//! 3. If the lease has moved or changed, `renew_pinned` searches for it, and `renew_found` decides.
+//!
+//! # A release
+//!
+//! 1. `release_fast` in [`release`] peeks at the handle's slot, and makes the CAS to a vacant word.
+//! 2. If the lease has waiters or its end is reported, `release_found` ends it under a pin. It then
+//!    [hands the key over](hand_over), and emits the [event](report).
+//!
+//! # An expiry
+//!
+//! A lease expires when the clock passes the deadline in its word, without any store. Then one of two threads ends it:
+//!
+//! - The next request for the key takes it over, in `attempt`.
+//! - The sweeper, if the table has one, takes the page from the timer wheel in [`sweep`]. `scan` in [`visit`] then ends each
+//!   expired lease of that page with a CAS, and schedules the page again.
+//!
+//! # The files
+//!
+//! The operations are methods of two types: `Shard`, for what concerns one shard, and `Engine`, which all handles of a table
 //! share. A method calls only methods of files that stand further up in this list:
 //!
 //! 1. [`report`]: the report of an end, made from the slot in which the lease is
 //! 2. [`shard`]: a shard, and the context of an operation
 //! 3. [`replace`]: replacing a page
 //! 4. [`insert`]: finding the slot of a key, and making one
-//! 5. [`state`]: the parts of a table, which all its handles share
+//! 5. [`state`], [`linked`]: the parts of a table, which all its handles share; peeks and pins
 //! 6. [`hand_over`]: ending a lease in favour of the next waiter
 //! 7. [`grant`], [`new_key`]: granting one slot, or refusing it; inserting a key with its first lease
 //! 8. [`acquire`]: acquiring by key, and by a resource that was looked up
 //! 9. [`reacquire`]: granting a resource to the holder that has it already
-//! 10. [`hold`], [`by_grant`]: what a holder does with its lease: check, renew, release
+//! 10. [`hold`], [`renew`], [`release`], [`by_grant`]: what a holder does with its lease: check, renew, release
 //! 11. [`inspect`]: what other holders can do with a lease: inspect it, and revoke it
 //! 12. [`visit`], [`sweep`], [`sweeper_thread`]: ending expired leases, and evicting idle resources
 //! 13. [`subscribe`]: subscribing to the ends of leases
 //! 14. [`wait`]: joining a queue, checking whether the resource was granted, leaving
 //! 15. [`first_try`], [`permit_host`]: what only `Leases` need
-//! 16. [`by_key`], [`bound`]: renewing by key and token, and the leases of `Sessions`
+//! 16. [`by_key`], [`bound`]: renewing and releasing by key and token, and the leases of `Sessions`
 //! 17. [`stats`], [`waiters`]: the metrics, and who waits for what
 
 pub(crate) mod acquire;
