@@ -106,6 +106,18 @@ impl<K: Key, S: BuildHasher, C> LeaseTable<K, S, C> {
         assert!(peek.is_some(), "the thread has a stripe, and is in no peek");
     }
 
+    /// Begins a linked peek at a page whose confirmation fails.
+    ///
+    /// A failed confirmation guarantees nothing, but loom's fence would order it like a successful one. So this leaves
+    /// out the confirming load, and with it that fence.
+    #[doc(hidden)]
+    pub fn fail_to_link(&self, page: usize) {
+        self.engine.stripes.begin_linked_peek(|hazard| {
+            hazard.protect(ptr::without_provenance(page));
+            None::<()>
+        });
+    }
+
     /// Moves the calling thread's hazard pointer off its page, as a peek at another page does.
     #[doc(hidden)]
     pub fn forget_last_peek(&self) {

@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use leasehold::Token;
 use leasehold::clock::ManualClock;
 use leasehold::table::{HashParts, HolderId, LeaseTable};
+use leasehold::{Key, Token};
 use loom::thread;
 
 /// Keys are their own hashes, which the table mixes. So a model's layout is the same in every execution.
@@ -140,7 +140,23 @@ fn keys_where<const N: usize>(prefix: &str, fits: impl Fn(HashParts) -> bool) ->
     std::array::from_fn(|_| found.next().expect("there are many"))
 }
 
-pub(crate) type Table = LeaseTable<u64, Identity, ManualClock>;
+/// A key that only a pin or a linked peek can compare. It has the hash of its integer.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct Name(pub(crate) u64);
+
+impl From<u64> for Name {
+    fn from(number: u64) -> Self {
+        Self(number)
+    }
+}
+
+/// The keys of a model that runs with both kinds of peek.
+pub(crate) trait AnyKey: Key + Copy + From<u64> {}
+
+impl AnyKey for u64 {}
+impl AnyKey for Name {}
+
+pub(crate) type Table<K = u64> = LeaseTable<K, Identity, ManualClock>;
 
 pub(crate) const TERM: Duration = Duration::from_millis(10);
 
@@ -152,6 +168,13 @@ pub(crate) fn table_with<S: BuildHasher + Send + Sync + 'static>(
     hasher: S,
     clock: &ManualClock,
 ) -> LeaseTable<u64, S, ManualClock> {
+    table_of(hasher, clock)
+}
+
+pub(crate) fn table_of<K: Key, S: BuildHasher + Send + Sync + 'static>(
+    hasher: S,
+    clock: &ManualClock,
+) -> LeaseTable<K, S, ManualClock> {
     LeaseTable::builder()
         .shards(1)
         .hasher(hasher)
@@ -178,7 +201,7 @@ impl Peek {
     /// # Safety
     ///
     /// `page` is the address of a page of this table.
-    pub(crate) unsafe fn prepare(self, table: &Table, page: usize) {
+    pub(crate) unsafe fn prepare<K: Key>(self, table: &Table<K>, page: usize) {
         match self {
             Self::First => table.forget_last_peek(),
             // SAFETY: by the contract.
@@ -188,8 +211,8 @@ impl Peek {
 }
 
 /// Makes the table know a key, and leaves it free.
-pub(crate) fn touch(table: &Table, key: u64) {
-    table.try_acquire(&key, holder(9), TERM).unwrap().release().unwrap();
+pub(crate) fn touch<K: AnyKey>(table: &Table<K>, key: u64) {
+    table.try_acquire(&K::from(key), holder(9), TERM).unwrap().release().unwrap();
 }
 
 pub(crate) fn holder(id: u64) -> HolderId {
@@ -197,11 +220,11 @@ pub(crate) fn holder(id: u64) -> HolderId {
 }
 
 /// Asserts that both keys are in one page. That page is full then, as a model's pages have two slots.
-pub(crate) fn assert_full<S: BuildHasher>(
-    table: &LeaseTable<u64, S, ManualClock>,
+pub(crate) fn assert_full<K: AnyKey, S: BuildHasher>(
+    table: &LeaseTable<K, S, ManualClock>,
     [one, other]: [u64; 2],
 ) {
-    let places = [one, other].map(|key| table.place_of(&key));
+    let places = [one, other].map(|key| table.place_of(&key.into()));
     assert!(places.iter().all(|place| place.slot.is_some()), "both have slots: {places:?}");
     assert!(places[0].page == places[1].page, "of one page: {places:?}");
 }

@@ -7,11 +7,7 @@ use leasehold::table::{Causes, LeaseTable};
 use leasehold::{ArenaModel, PerThreadModel, fence_hazard_pointers};
 
 use crate::stalls::at_each_load;
-use crate::support::{Identity, Outcomes, TERM, explore, holder};
-
-/// A key that is compared under a pin, unlike an integer.
-#[derive(Clone, PartialEq, Eq, Hash)]
-struct Name(u64);
+use crate::support::{Identity, Name, Outcomes, TERM, explore, holder};
 
 type Table = LeaseTable<Name, Identity, ManualClock>;
 

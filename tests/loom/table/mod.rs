@@ -4,9 +4,11 @@
 //! Each model asserts what must hold in every execution. Over all executions, it also asserts that the expected
 //! outcomes were reached. Run with `RUSTFLAGS="--cfg leasehold_loom"`, in release.
 
+mod by_key;
 mod hand_overs;
 mod hazards;
 mod leases;
+mod linked;
 mod new_keys;
 mod orphans;
 mod page_lives;

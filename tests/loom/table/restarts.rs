@@ -1,7 +1,7 @@
 //! A thread stalls in a peek, while its page wears out, restarts, and has the same word again for another key.
 //!
-//! Each model runs for a first peek and for a repeated one. Every execution restarts the page: during the stall, or else
-//! once the hazard pointer that held it back has moved.
+//! The models run for a first peek and for a repeated one, with an integer and with a key that needs a linked peek.
+//! Every execution restarts the page: during the stall, or else once the hazard pointer that held it back has moved.
 
 use std::borrow::Borrow;
 use std::cell::Cell;
@@ -13,10 +13,12 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use leasehold::clock::ManualClock;
 use leasehold::table::{LeaseGuard, Revoke, TryAcquireError};
-use leasehold::{IntoKey, Leases};
+use leasehold::{IntoKey, Leases, Token};
 use loom::thread;
 
-use crate::support::{Identity, Peek, TERM, Table, explore, holder, keys_at, table};
+use crate::support::{
+    AnyKey, Identity, Name, Peek, TERM, Table, explore, holder, keys_at, table, table_of,
+};
 
 /// Every peek has reached its CAS or its second load within this many loads.
 const LOADS_MAX: usize = 32;
@@ -30,12 +32,22 @@ enum Word {
     Overdue,
 }
 
+/// What the thread has done with its hazard pointer before the peek that stalls.
+#[derive(Clone, Copy, PartialEq)]
+enum Before {
+    Plain(Peek),
+    /// A linked peek has confirmed the page, so a plain one has no fence.
+    Linked,
+    /// A linked peek has announced the page, and has failed to confirm it.
+    FailedLink,
+}
+
 /// A table whose first page has the key `old`.
-struct Scene<'a> {
-    table: &'a Table,
-    old: u64,
+struct Scene<'a, K: AnyKey> {
+    table: &'a Table<K>,
+    old: K,
     /// The lease of `old`, unless it was released.
-    lease: Option<LeaseGuard<'a, u64, Identity, ManualClock>>,
+    lease: Option<LeaseGuard<'a, K, Identity, ManualClock>>,
     /// Called right before the operation that stalls.
     start: &'a mut dyn FnMut(),
     /// Whether the page restarted during the stall; `None` before the stall.
@@ -43,7 +55,7 @@ struct Scene<'a> {
 }
 
 /// Wears out the only page and its successors, until the page `first` is in use again. Returns whether it is.
-fn restart(table: &Table, key: u64, first: usize) -> bool {
+fn restart<K: AnyKey>(table: &Table<K>, key: K, first: usize) -> bool {
     (0..3).any(|_| {
         table.wear_out_beside(&key);
         table.evict_beside(&key);
@@ -52,35 +64,52 @@ fn restart(table: &Table, key: u64, first: usize) -> bool {
 }
 
 /// Asserts that only the calling thread's hazard pointer has kept a worn page from restarting.
-fn assert_restarts_without_the_peek(table: &Table, key: u64, page: usize) {
+fn assert_restarts_without_the_peek<K: AnyKey>(table: &Table<K>, key: K, page: usize) {
     table.forget_last_peek();
     restart(table, key, page);
     // SAFETY: all callers pass a page of this table.
     assert!(unsafe { table.has_restarted(page) }, "an unprotected page restarts");
 }
 
-/// Stalls `operation` after each of its loads in turn, and checks that it leaves the new key alone.
-fn against_restart(word: Word, operation: fn(Scene<'_>)) {
-    leasehold::fence_hazard_pointers();
+/// Runs [`against_restart`] with both kinds of key.
+macro_rules! each_key_against_restart {
+    ($word:expr, $operation:expr) => {
+        against_restart::<u64>($word, $operation);
+        against_restart::<Name>($word, $operation);
+    };
+}
+
+fn against_restart<K: AnyKey>(word: Word, operation: fn(Scene<'_, K>)) {
     for peek in Peek::BOTH {
-        let has_restarted = Arc::new(AtomicBool::new(false));
-        for loads in 0..LOADS_MAX {
-            let has_restarted = has_restarted.clone();
-            explore(0, &["unharmed"], move |outcomes| {
-                has_restarted.fetch_or(stall_once(word, peek, operation, loads), Relaxed);
-                outcomes.reach("unharmed");
-            });
-        }
-        let is_unprotected_at_first = peek == Peek::First;
-        assert_eq!(has_restarted.load(Relaxed), is_unprotected_at_first, "a restart in a stall");
+        stall_at_each_load(word, Before::Plain(peek), operation);
     }
 }
 
+/// Stalls `operation` after each of its loads in turn, and checks that it leaves the new key alone.
+fn stall_at_each_load<K: AnyKey>(word: Word, before: Before, operation: fn(Scene<'_, K>)) {
+    leasehold::fence_hazard_pointers();
+    let has_restarted = Arc::new(AtomicBool::new(false));
+    for loads in 0..LOADS_MAX {
+        let has_restarted = has_restarted.clone();
+        explore(0, &["unharmed"], move |outcomes| {
+            has_restarted.fetch_or(stall_once(word, before, operation, loads), Relaxed);
+            outcomes.reach("unharmed");
+        });
+    }
+    let is_unprotected_at_first = matches!(before, Before::Plain(Peek::First) | Before::FailedLink);
+    assert_eq!(has_restarted.load(Relaxed), is_unprotected_at_first, "a restart in a stall");
+}
+
 /// Runs one execution. Returns whether the page restarted during the stall.
-fn stall_once(word: Word, peek: Peek, operation: fn(Scene<'_>), loads: usize) -> bool {
-    let [old, new] = keys_at("", 0);
+fn stall_once<K: AnyKey>(
+    word: Word,
+    before: Before,
+    operation: fn(Scene<'_, K>),
+    loads: usize,
+) -> bool {
+    let [old, new] = keys_at("", 0).map(K::from);
     let clock = ManualClock::new();
-    let table = table(&clock);
+    let table: Table<K> = table_of(Identity, &clock);
     let lease = table.try_acquire(&old, holder(1), TERM).unwrap();
     let lease = (word != Word::Released).then_some(lease);
     if word == Word::Overdue {
@@ -89,21 +118,32 @@ fn stall_once(word: Word, peek: Peek, operation: fn(Scene<'_>), loads: usize) ->
     let is_restarted = Rc::new(Cell::new(None));
     let page = table.place_of(&old).page;
     let mut start = || {
-        // SAFETY: it is a page of this table.
-        unsafe { peek.prepare(&table, page) };
+        match before {
+            // SAFETY: it is a page of this table.
+            Before::Plain(peek) => unsafe { peek.prepare(&table, page) },
+            Before::Linked | Before::FailedLink => table.forget_last_peek(),
+        }
         // Spawned before the peek, so that its scans may miss the hazard pointer. It runs only when it is joined.
-        let table = table.clone();
+        let other = table.clone();
         let restarter = thread::spawn(move || {
             if word == Word::Held {
-                _ = table.revoke(&old, Revoke::Now);
+                _ = other.revoke(&old, Revoke::Now);
             }
-            let is_restarted = restart(&table, new, page);
-            let lease = table.try_acquire(&new, holder(2), TERM).unwrap();
+            let is_restarted = restart(&other, new, page);
+            let lease = other.try_acquire(&new, holder(2), TERM).unwrap();
             if word != Word::Released {
                 lease.into_grant();
             }
             is_restarted
         });
+        match before {
+            Before::Plain(_) => {}
+            // The key is absent, so only the next peek needs the protection.
+            Before::Linked => {
+                _ = table.renew_by_key(&new, Token::new(1).unwrap(), TERM).unwrap_err()
+            }
+            Before::FailedLink => table.fail_to_link(page),
+        }
         let is_restarted = is_restarted.clone();
         let wait = move || is_restarted.set(Some(restarter.join().unwrap()));
         leasehold::stall_after_loads(loads, Box::new(wait));
@@ -123,7 +163,7 @@ fn stall_once(word: Word, peek: Peek, operation: fn(Scene<'_>), loads: usize) ->
 
 #[test]
 fn grant_by_key_against_restart() {
-    against_restart(Word::Released, |Scene { table, old, start, .. }| {
+    each_key_against_restart!(Word::Released, |Scene { table, old, start, .. }| {
         start();
         table.try_acquire(&old, holder(3), TERM).unwrap().into_grant();
     });
@@ -131,7 +171,7 @@ fn grant_by_key_against_restart() {
 
 #[test]
 fn grant_by_resource_against_restart() {
-    against_restart(Word::Released, |Scene { table, old, start, .. }| {
+    each_key_against_restart!(Word::Released, |Scene { table, old, start, .. }| {
         let resource = table.resource(&old).unwrap();
         start();
         resource.try_acquire(holder(3), TERM).unwrap().into_grant();
@@ -140,7 +180,8 @@ fn grant_by_resource_against_restart() {
 
 #[test]
 fn grant_to_a_holder_against_restart() {
-    against_restart(Word::Released, |Scene { table, old, start, .. }| {
+    // A holder pins the page of any other key.
+    against_restart::<u64>(Word::Released, |Scene { table, old, start, .. }| {
         let ann = Leases::from(table.clone()).holder("ann", TERM);
         start();
         let _lease = ann.acquire(old).if_free().wait().unwrap();
@@ -150,7 +191,7 @@ fn grant_to_a_holder_against_restart() {
 
 #[test]
 fn rejection_by_key_against_restart() {
-    against_restart(Word::Held, |Scene { table, old, lease, start, .. }| {
+    each_key_against_restart!(Word::Held, |Scene { table, old, lease, start, .. }| {
         let token = lease.unwrap().into_grant().token();
         start();
         if let Err(TryAcquireError::Held(held)) = table.try_acquire(&old, holder(3), TERM) {
@@ -161,7 +202,7 @@ fn rejection_by_key_against_restart() {
 
 #[test]
 fn rejection_by_resource_against_restart() {
-    against_restart(Word::Held, |Scene { table, old, lease, start, .. }| {
+    each_key_against_restart!(Word::Held, |Scene { table, old, lease, start, .. }| {
         let token = lease.unwrap().into_grant().token();
         let resource = table.resource(&old).unwrap();
         start();
@@ -173,7 +214,7 @@ fn rejection_by_resource_against_restart() {
 
 #[test]
 fn check_against_restart() {
-    against_restart(Word::Overdue, |Scene { lease, start, .. }| {
+    each_key_against_restart!(Word::Overdue, |Scene { lease, start, .. }| {
         let lease = lease.unwrap();
         start();
         assert!(lease.check().is_err(), "it had expired before the check");
@@ -183,7 +224,7 @@ fn check_against_restart() {
 
 #[test]
 fn confirmation_of_a_token_against_restart() {
-    against_restart(Word::Held, |Scene { lease, start, is_restarted, .. }| {
+    each_key_against_restart!(Word::Held, |Scene { lease, start, is_restarted, .. }| {
         let lease = lease.unwrap();
         start();
         if lease.is_unchanged() {
@@ -195,7 +236,7 @@ fn confirmation_of_a_token_against_restart() {
 
 #[test]
 fn renewal_against_restart() {
-    against_restart(Word::Held, |Scene { lease, start, .. }| {
+    each_key_against_restart!(Word::Held, |Scene { lease, start, .. }| {
         let lease = lease.unwrap();
         start();
         _ = lease.renew(2 * TERM);
@@ -205,7 +246,7 @@ fn renewal_against_restart() {
 
 #[test]
 fn release_against_restart() {
-    against_restart(Word::Held, |Scene { lease, start, .. }| {
+    each_key_against_restart!(Word::Held, |Scene { lease, start, .. }| {
         start();
         drop(lease);
     });
@@ -213,7 +254,7 @@ fn release_against_restart() {
 
 #[test]
 fn check_by_grant_against_restart() {
-    against_restart(Word::Overdue, |Scene { table, lease, start, .. }| {
+    each_key_against_restart!(Word::Overdue, |Scene { table, lease, start, .. }| {
         let grant = lease.unwrap().into_grant();
         start();
         assert!(table.check(grant).is_err(), "it had expired before the check");
@@ -222,7 +263,7 @@ fn check_by_grant_against_restart() {
 
 #[test]
 fn renewal_by_grant_against_restart() {
-    against_restart(Word::Held, |Scene { table, lease, start, .. }| {
+    each_key_against_restart!(Word::Held, |Scene { table, lease, start, .. }| {
         let grant = lease.unwrap().into_grant();
         start();
         _ = table.renew(grant, 2 * TERM);
@@ -231,10 +272,37 @@ fn renewal_by_grant_against_restart() {
 
 #[test]
 fn release_by_grant_against_restart() {
-    against_restart(Word::Held, |Scene { table, lease, start, .. }| {
+    each_key_against_restart!(Word::Held, |Scene { table, lease, start, .. }| {
         let grant = lease.unwrap().into_grant();
         start();
         _ = table.release(grant);
+    });
+}
+
+#[test]
+fn renewal_by_key_against_restart() {
+    each_key_against_restart!(Word::Held, |Scene { table, old, lease, start, .. }| {
+        let token = lease.unwrap().into_grant().token();
+        start();
+        _ = table.renew_by_key(&old, token, 2 * TERM);
+    });
+}
+
+/// The release has no fence, and relies on that of the linked peek.
+#[test]
+fn release_after_a_linked_peek_against_restart() {
+    stall_at_each_load::<Name>(Word::Held, Before::Linked, |Scene { lease, start, .. }| {
+        start();
+        drop(lease);
+    });
+}
+
+/// The release must fence, as the address that its thread announced last was never confirmed.
+#[test]
+fn release_after_a_failed_link_against_restart() {
+    stall_at_each_load::<Name>(Word::Held, Before::FailedLink, |Scene { lease, start, .. }| {
+        start();
+        drop(lease);
     });
 }
 
@@ -297,6 +365,7 @@ fn a_key_that_calls_the_table_against_restart() {
                 nested.wear_out_beside(&new);
                 nested.evict_beside(&new);
                 assert!(nested.check(ended).is_err());
+                assert!(nested.renew_by_key(&old, ended.token(), TERM).is_err());
                 restart(&nested, new, page);
                 drop(nested.try_acquire(&new, holder(2), TERM).unwrap());
             })));

@@ -10,20 +10,20 @@ use leasehold::table::{LeaseTable, Revoke, TryAcquireError};
 use loom::thread;
 
 use crate::support::{
-    Collide, Hooked, Peek, TERM, Table, assert_full, explore, holder, keys_at, table, table_with,
-    touch,
+    AnyKey, Collide, Hooked, Identity, Name, Peek, TERM, Table, assert_full, explore, holder,
+    keys_at, table, table_of, table_with, touch,
 };
 
 /// The ticks after which the last use of a resource is no longer recent.
 const STALE: u64 = 8;
 
-fn take(table: &Table, key: u64, who: u64) {
-    table.try_acquire(&key, holder(who), TERM).unwrap().into_grant();
+fn take<K: AnyKey>(table: &Table<K>, key: u64, who: u64) {
+    table.try_acquire(&K::from(key), holder(who), TERM).unwrap().into_grant();
 }
 
 /// Returns a table with a full page, in which 1 is held. The page before it can begin another life.
-fn held(clock: &ManualClock) -> Table {
-    let table = table(clock);
+fn held<K: AnyKey>(clock: &ManualClock) -> Table<K> {
+    let table: Table<K> = table_of(Identity, clock);
     take(&table, 1, 9);
     touch(&table, 2);
     assert_full(&table, [1, 2]);
@@ -37,17 +37,26 @@ fn held(clock: &ManualClock) -> Table {
 /// A refusal without a pin names the lease that was in the way, and not a later one in the same slot.
 #[test]
 fn refusal_against_reuse() {
+    refusal::<u64>();
+}
+
+#[test]
+fn linked_refusal_against_reuse() {
+    refusal::<Name>();
+}
+
+fn refusal<K: AnyKey>() {
     explore(1, &["refused"], |outcomes| {
         let clock = ManualClock::new();
-        let table = held(&clock);
-        let token = table.inspect(&1).unwrap().token;
+        let table = held::<K>(&clock);
+        let token = table.inspect(&K::from(1)).unwrap().token;
         let other = table.clone();
         let thread = thread::spawn(move || {
             touch(&other, 5);
             clock.advance_ticks(STALE);
             touch(&other, 6);
         });
-        match table.try_acquire(&1, holder(2), TERM) {
+        match table.try_acquire(&K::from(1), holder(2), TERM) {
             Err(TryAcquireError::Held(held)) => {
                 assert_eq!(held.token, token, "the token of that lease");
                 assert_eq!(held.holder, Some(holder(9)), "and its holder");
@@ -62,22 +71,31 @@ fn refusal_against_reuse() {
 /// A grant without a pin, while replacements try to use its page before the holder has stored its id.
 #[test]
 fn grant_against_reuse() {
+    grant::<u64>();
+}
+
+#[test]
+fn linked_grant_against_reuse() {
+    grant::<Name>();
+}
+
+fn grant<K: AnyKey>() {
     // The two keys have the same home slot, so the second one gets the other slot. Its copies are in the home slot, so
     // that the last key gets the slot in which the grant was made.
     let [first, granted] = keys_at("", 0);
     let [one, two, next, last] = keys_at("", 1);
     explore(1, &["kept", "created again"], move |outcomes| {
         let clock = ManualClock::new();
-        let table = table(&clock);
+        let table: Table<K> = table_of(Identity, &clock);
         touch(&table, one);
         touch(&table, two);
         clock.advance_ticks(STALE);
         touch(&table, first);
-        let before = table.try_acquire(&granted, holder(9), TERM).unwrap();
+        let before = table.try_acquire(&K::from(granted), holder(9), TERM).unwrap();
         let incarnation = before.token().get() >> 18;
         before.release().unwrap();
         assert_full(&table, [first, granted]);
-        assert_eq!(table.place_of(&granted).slot, Some(1));
+        assert_eq!(table.place_of(&K::from(granted)).slot, Some(1));
         clock.advance_ticks(STALE);
         let other = table.clone();
         let thread = thread::spawn(move || {
@@ -87,16 +105,19 @@ fn grant_against_reuse() {
             touch(&other, last);
             take(&other, last, 1);
         });
-        let lease = table.try_acquire(&granted, holder(2), TERM).unwrap();
+        let lease = table.try_acquire(&K::from(granted), holder(2), TERM).unwrap();
         thread.join().unwrap();
-        let stored = table.inspect(&last).unwrap().holder;
+        let stored = table.inspect(&K::from(last)).unwrap().holder;
         assert!(stored.is_none() || stored == Some(holder(1)), "no other holder is named");
         assert_eq!(lease.check(), Ok(lease.token()));
-        let seen = table.inspect(&granted).unwrap();
+        let seen = table.inspect(&K::from(granted)).unwrap();
         assert_eq!(seen.token, lease.token());
         assert!(seen.holder.is_none() || seen.holder == Some(holder(2)));
         let is_kept = lease.token().get() >> 18 == incarnation;
-        assert!(!is_kept || table.place_of(&last).slot == Some(1), "where the grant was made");
+        assert!(
+            !is_kept || table.place_of(&K::from(last)).slot == Some(1),
+            "where the grant was made"
+        );
         outcomes.reach(if is_kept { "kept" } else { "created again" });
         lease.into_grant();
     });
@@ -106,6 +127,15 @@ fn grant_against_reuse() {
 /// grant stalls after each of its loads, while another key is to get its slot and its stamp in the page's next life.
 #[test]
 fn repeated_peek_against_reuse() {
+    repeated_peek::<u64>();
+}
+
+#[test]
+fn repeated_linked_peek_against_reuse() {
+    repeated_peek::<Name>();
+}
+
+fn repeated_peek<K: AnyKey>() {
     const LOADS_MAX: usize = 32;
     leasehold::fence_hazard_pointers();
     let [old, new] = keys_at("", 0);
@@ -113,20 +143,20 @@ fn repeated_peek_against_reuse() {
     for loads in 0..LOADS_MAX {
         let was_reused = was_reused.clone();
         explore(0, &["unharmed"], move |outcomes| {
-            let table = table(&ManualClock::new());
+            let table: Table<K> = table_of(Identity, &ManualClock::new());
             // Known, but never granted, so that both leases have the first stamp.
-            drop(table.resource(&old).unwrap());
-            let page = table.place_of(&old).page;
+            drop(table.resource(&K::from(old)).unwrap());
+            let page = table.place_of(&K::from(old)).page;
             // SAFETY: it is a page of this table.
             unsafe { Peek::Repeated.prepare(&table, page) };
             let other = table.clone();
             // It runs only when it is joined.
             let rival = thread::spawn(move || {
-                _ = other.revoke(&old, Revoke::Now);
-                other.evict_beside(&new);
-                other.evict_beside(&new);
+                _ = other.revoke(&K::from(old), Revoke::Now);
+                other.evict_beside(&K::from(new));
+                other.evict_beside(&K::from(new));
                 take(&other, new, 2);
-                other.place_of(&new).page == page
+                other.place_of(&K::from(new)).page == page
             });
             let is_reused = Rc::new(Cell::new(None));
             let result = is_reused.clone();
@@ -137,7 +167,7 @@ fn repeated_peek_against_reuse() {
             while is_reused.get().is_none() {
                 _ = table.filed_pages();
             }
-            assert_eq!(table.inspect(&new).unwrap().holder, Some(holder(2)));
+            assert_eq!(table.inspect(&K::from(new)).unwrap().holder, Some(holder(2)));
             was_reused.lock().unwrap().extend(is_reused.get());
             outcomes.reach("unharmed");
         });
