@@ -9,6 +9,7 @@ replaced_files=()
 # Released tests that check internals, or a result that was wrong.
 skipped_tests=(
     rolling:: # builds other releases from the Git history
+    waiting::an_end_is_reported_if_the_queue_cannot_be_moved # counts a second clone for its only subscriber
 )
 
 # Prints the doc comments and the pages of the release's crate in a folder, as one module per file.

@@ -196,10 +196,10 @@ fn an_end_is_reported_if_the_queue_cannot_be_moved() {
     let lease = last_of_its_slot(&table, &key);
     let mut next = pin!(table.queued(&key, HolderId::mint(), TERM));
     assert!(poll(next.as_mut()).is_pending());
-    // The first three clones are for reports and for the buried slot. The fourth is for the new slot, and panics.
+    // The first two clones are for the report and for the buried slot. The third is for the new slot, and panics.
     let clones = AtomicU64::new(0);
     census.plan(move |op, _| {
-        if op == Op::Clone && clones.fetch_add(1, SeqCst) == 3 {
+        if op == Op::Clone && clones.fetch_add(1, SeqCst) == 2 {
             planned_panic();
         }
     });

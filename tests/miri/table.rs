@@ -48,6 +48,37 @@ fn tokens_rise_while_pages_are_reused() {
     });
 }
 
+/// One thread compares a string in linked peeks. The other replaces its page, whose reuse frees the old copies.
+#[test]
+fn string_keys_race_with_replacements_of_their_page() {
+    const ROUNDS: u64 = 24;
+    let table = LeaseTable::<String>::builder().small().build().unwrap();
+    let worn = String::from("worn");
+    let round = Barrier::new(2);
+    let holder = HolderId::mint();
+    let compare = || {
+        let lease = table.try_acquire("report", holder, TERM).unwrap();
+        assert!(table.try_acquire("report", holder, TERM).is_err());
+        assert_eq!(table.inspect("report").unwrap().token, lease.token());
+        table.renew_by_key("report", lease.token(), 2 * TERM).unwrap();
+        table.release_by_key("report", lease.token()).unwrap();
+    };
+    // The second grant finds the slot dead, and replaces the page.
+    let replace = || {
+        drop(table.try_acquire(&worn, holder, TERM).unwrap());
+        drop(table.try_acquire(&worn, holder, TERM).unwrap());
+        assert!(table.skip_stamps(&worn, 1));
+    };
+    replace();
+    on_two_threads(|number| {
+        for _ in 0..ROUNDS {
+            round.wait();
+            if number == 0 { compare() } else { replace() }
+        }
+    });
+    assert!(table.stats().evictions >= ROUNDS, "each replacement evicts the dead slot");
+}
+
 /// Integer keys are compared without a pin.
 #[test]
 fn threads_race_for_integer_keys() {

@@ -4,18 +4,20 @@
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Wake, Waker};
 use std::thread::JoinHandle;
 
 use crate::support::channel::{Sender, channel};
-use crate::support::keys::{Census, Odd, Op, meanwhile, planned_panic};
+use crate::support::keys::{Census, Odd, Op, has_acted, meanwhile, planned_panic};
 use crate::support::own_process;
 use crate::support::table::*;
 use crate::support::threads::spawn;
+use leasehold::Token;
 use leasehold::clock::ManualClock;
-use leasehold::table::Causes;
+use leasehold::table::{Causes, Revoke};
 
 /// The size of a page with `Odd` keys, in bytes.
 const PAGE: usize = 64 + (24 + size_of::<Odd>()) * SLOTS as usize;
@@ -223,15 +225,63 @@ fn a_key_whose_eq_calls_the_table_keeps_every_outer_page() {
     assert!((0..DEPTH).all(|id| scene.has_dropped(id)));
 }
 
+/// A call for each way in which a page is protected while a key is compared.
+const LOOKUPS: [fn(&Table<Odd>, &Odd); 4] = [
+    |table, key| _ = table.inspect(key),
+    |table, key| _ = table.revoke(key, Revoke::Now),
+    |table, key| _ = table.try_acquire(key, holder(1), TICK),
+    |table, key| _ = table.renew_by_key(key, Token::new(1).unwrap(), TICK),
+];
+
 #[test]
 fn a_key_whose_eq_panics_leaves_no_page_protected() {
     own_process!();
+    for lookup in LOOKUPS {
+        let scene = Scene::new();
+        let key = scene.insert(1);
+        meanwhile(Op::Eq, || planned_panic());
+        assert!(catch_unwind(AssertUnwindSafe(|| lookup(&scene.table, key))).is_err());
+        scene.churn(UNTIL_REUSE);
+        assert!(scene.has_dropped(1));
+    }
+}
+
+#[test]
+fn a_key_whose_eq_acquires_other_keys_stays_protected() {
+    own_process!();
+    for lookup in LOOKUPS {
+        let scene = Scene::new();
+        let key = scene.insert(1);
+        let inner = scene.clone();
+        meanwhile(Op::Eq, move || {
+            inner.churn(UNTIL_REUSE);
+            assert!(!inner.has_dropped(1), "it is being compared");
+        });
+        lookup(&scene.table, key);
+        assert!(has_acted());
+    }
+}
+
+#[test]
+fn a_takeover_ends_its_peek_before_it_wakes_a_subscriber() {
+    /// Replaces the page, which has the idle key 2.
+    struct Churns(Arc<Scene>);
+    impl Wake for Churns {
+        fn wake(self: Arc<Self>) {
+            self.0.churn(UNTIL_REUSE);
+        }
+    }
+    own_process!();
     let scene = Scene::new();
     let key = scene.insert(1);
-    meanwhile(Op::Eq, || planned_panic());
-    assert!(catch_unwind(AssertUnwindSafe(|| scene.table.inspect(key))).is_err());
-    scene.churn(UNTIL_REUSE);
-    assert!(scene.has_dropped(1));
+    scene.insert(2);
+    let mut ends = scene.table.subscribe(1).unwrap();
+    scene.table.try_acquire(key, holder(1), TICK).unwrap().into_grant();
+    scene.clock.advance(2 * TICK);
+    let waker = Waker::from(Arc::new(Churns(scene.clone())));
+    assert!(pin!(ends.recv_async()).poll(&mut Context::from_waker(&waker)).is_pending());
+    scene.table.try_acquire(key, holder(2), TICK).unwrap().into_grant();
+    assert!(scene.has_dropped(2), "the page was reused while the waker ran");
 }
 
 /// The child has the hazard pointer, but not the thread that would clear it.

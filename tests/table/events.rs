@@ -356,17 +356,19 @@ fn inv_38_a_key_that_panics_when_its_report_is_dropped_does_not_disturb_the_rele
     let table: Table<Odd> =
         build(&ManualClock::new(), |setup| setup.shards(1).sweep_by_hand().events(Causes::ALL));
     let mut ends = table.subscribe(10).unwrap();
+    let full = table.subscribe(1).unwrap();
+    drop(table.try_acquire(&Odd::new(1, &census), holder(1), SEC).unwrap());
     let lease = table.try_acquire(&Odd::new(1, &census), holder(1), SEC).unwrap();
     census.plan(|op, _| {
         if op == Op::Drop {
             planned_panic();
         }
     });
-    // The reader gets a clone. The release drops the report itself.
+    // The first reader gets a clone. The last has no room, so the release drops the report itself.
     assert_eq!(lease.release(), Ok(()));
     census.unplan();
-    assert_eq!((table.stats().releases, received(&mut ends).len()), (1, 1));
-    drop((ends, table));
+    assert_eq!((table.stats().releases, received(&mut ends).len(), full.lost()), (2, 2, 1));
+    drop((ends, full, table));
     census.assert_all_gone();
 }
 

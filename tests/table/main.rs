@@ -15,6 +15,7 @@ mod deadlines;
 mod events;
 mod guards;
 mod history;
+mod key_code;
 mod manual_sweeps;
 mod races;
 mod receiving;

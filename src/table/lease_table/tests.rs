@@ -321,6 +321,28 @@ fn a_copy_does_not_have_the_age_of_an_earlier_lease() {
     assert_eq!((info.holder, info.held_for), (Some(me), None));
 }
 
+/// Invariant P8. The winner stalls between its CAS and the store of its id.
+#[test]
+fn a_release_by_key_that_overtakes_the_winner_moves_the_key_to_another_slot() {
+    let table = builder().shards(1).sweep_by_hand().build().unwrap();
+    let engine = table.engine();
+    let pinned = engine.pin();
+    let hash = Hash::of(&engine.hasher, &1_u64);
+    let now = engine.clock.now();
+    let found = engine.find_or_insert(hash, &1_u64, &engine.ctx(now, &pinned)).unwrap();
+    let request = Request { holder: HolderId::mint(), ticks: 1000, now };
+    let won = engine.grant_vacant(found, request).unwrap();
+
+    let seen = table.inspect(&1).unwrap();
+    assert_eq!(seen.holder, None);
+    assert_eq!(table.release_by_key(&1, seen.token), Ok(()));
+    assert!(found.slot.word().is_dead());
+
+    let handle = engine.finish_grant(found, hash, won, request);
+    assert_eq!(engine.check(&handle).unwrap_err(), Lost::Released);
+    assert!(table.try_acquire(&1, HolderId::mint(), TERM).unwrap().token() > seen.token);
+}
+
 /// Invariant P10. The next life of a page begins above `top`, so the value of a later word could come back.
 #[test]
 fn no_word_is_later_than_the_top_of_its_page() {
