@@ -113,7 +113,12 @@ impl Model {
         let now = self.now();
         match self.rng.u64(..6) {
             0 => {
-                let cause = match self.table.release(open.grant) {
+                let released = if self.rng.one_in(2) {
+                    self.table.release(open.grant)
+                } else {
+                    self.table.release_by_key(&key, open.grant.token())
+                };
+                let cause = match released {
                     Ok(()) => EndCause::Released,
                     // The lease was found expired before, and the release returns that again.
                     Err(Lost::Expired) => EndCause::Expired,

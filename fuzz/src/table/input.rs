@@ -128,6 +128,12 @@ choice! {
             hold: u8,
             act: Act,
         },
+        /// Releases with a token at or near the newest one of this key, or of another.
+        ReleaseByKey {
+            key: u8,
+            token_of: Option<u8>,
+            by: i8,
+        },
         Revoke {
             key: u8,
             grace: Option<Span>,
@@ -180,6 +186,8 @@ choice! {
         Key,
         Renew(Span),
         Release,
+        /// Releases by key and token, and keeps the guard or grant.
+        ReleaseByKey,
         Drop,
         Forget,
         IntoGrant,

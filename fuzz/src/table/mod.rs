@@ -10,6 +10,7 @@ mod subject;
 use std::mem;
 use std::time::Duration;
 
+use leasehold::Token;
 use leasehold::clock::Clock;
 use leasehold::fuzzing::SLOTS;
 use leasehold::table::{HolderId, LeaseTable, Resource, Revoke};
@@ -95,6 +96,7 @@ impl<'t, K: Subject> Play<'t, K> {
             }
             Op::Resolve { key } => self.resolve(key),
             Op::Hold { hold, act } => self.act(hold, act),
+            Op::ReleaseByKey { key, token_of, by } => self.release_near(key, token_of, by),
             Op::Revoke { key, grace, resolved } => self.revoke(key, grace, resolved),
             Op::Inspect { key, resolved } => self.inspect(key, resolved),
             Op::Walk => self.walk(),
@@ -215,6 +217,20 @@ impl<'t, K: Subject> Play<'t, K> {
         }
     }
 
+    fn release_near(&mut self, key: u8, token_of: Option<u8>, by: i8) {
+        let newest = self.model.newest_token(self.key(token_of.unwrap_or(key)));
+        let near = newest.map_or(0, Token::get).saturating_add_signed((by % 3).into());
+        if let Some(token) = Token::new(near) {
+            // A release does not depend on the holder.
+            self.release_by_key(Id { key: self.key(key), token, holder: holder_of(0) });
+        }
+    }
+
+    fn release_by_key(&mut self, id: Id) {
+        let result = self.table.release_by_key(K::new(id.key).borrow(), id.token);
+        self.model.released_by_key(id, result);
+    }
+
     fn revoke(&mut self, key: u8, grace: Option<Span>, resolved: bool) {
         let how = grace.map_or(Revoke::Now, |grace| Revoke::After(self.span(grace)));
         let (number, result) = match pick(key, &self.resources).filter(|_| resolved) {
@@ -314,6 +330,7 @@ impl<'t, K: Subject> Play<'t, K> {
                 let (_, hold) = self.holds.remove(index);
                 self.model.released(id, hold.release(table));
             }
+            Act::ReleaseByKey => self.release_by_key(id),
             Act::Drop => {
                 let (_, hold) = self.holds.remove(index);
                 self.let_go(id, hold);

@@ -105,6 +105,16 @@ impl Model {
         }
     }
 
+    /// The token may be any number. A search by key finds only the present life, whereas a grant also finds a dead one.
+    pub(in super::super) fn released_by_key(&mut self, id: Id, result: Result<(), Lost>) {
+        if self.life_mut(id).is_some_and(|life| !life.is_dead() && life.has_issued(id.token)) {
+            self.released(id, result);
+        } else {
+            assert_eq!(result, Err(Lost::Gone), "{id:?} is not of the key's present life");
+            self.tally.stale.add();
+        }
+    }
+
     /// A guard was dropped. A drop returns no result, so the model may not know whether the lease had expired.
     pub(in super::super) fn dropped(&mut self, id: Id) {
         let life = self.newest(id).and_then(|life| Some((life.lease()?, life.loose)));

@@ -128,6 +128,12 @@ impl Life {
         self.is_spent() && self.lease().is_none()
     }
 
+    /// Returns whether a token with this life's number was granted. The first grant has stamp 2.
+    pub(super) fn has_issued(&self, token: Token) -> bool {
+        let stamp = token.get() % (1 << STAMP_BITS);
+        stamp >= 2 && self.newest.is_some_and(|(newest, _)| token <= newest)
+    }
+
     /// Begins a lease.
     pub(super) fn grant(&mut self, token: Token, holder: HolderId, ticks: u64, time: &Time) {
         self.number = Some(life_of(token.get()));

@@ -129,6 +129,10 @@ impl Model {
         u64::try_from(lease.deadline.earliest()).ok()
     }
 
+    pub(super) fn newest_token(&self, key: u8) -> Option<Token> {
+        self.known.get(&key)?.highest
+    }
+
     fn known_mut(&mut self, key: u8) -> &mut Known {
         let hash = &self.limits.hash;
         self.known.entry(key).or_insert_with(|| Known::new(hash(key)))
