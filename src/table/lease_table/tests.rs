@@ -117,7 +117,7 @@ fn a_page_with_many_dead_slots_is_replaced() {
         _ = table.skip_stamps(&1, 9);
         let _lease = table.try_acquire(&1, me, TERM).unwrap();
         // Another key with this hash passes the same slots.
-        assert!(!page().search_to_insert(hash, &2, &pinned).unwrap_err().is_worn);
+        assert!(!page().search_to_insert(hash, hash.home(), &2, &pinned).unwrap_err().is_worn);
     }
     assert_ne!(first, core::ptr::from_ref(page()));
 }
