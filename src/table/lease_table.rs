@@ -337,6 +337,9 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
 
     /// Ends the lease of a grant now.
     ///
+    /// This can succeed after the deadline, if no call or sweep has found the lease expired. `Ok` proves that no other
+    /// holder was granted the key meanwhile.
+    ///
     /// # Errors
     ///
     /// [`Lost`] if the lease had ended before, or another table granted it ([`Lost::Gone`]). Then nothing changes.
@@ -366,12 +369,14 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// had waiters or is older than a subscription.
     ///
     /// The token may also come from [`inspect`](Self::inspect) or [`iter`](Self::iter). The holder is not notified, and
-    /// fails its next check. Tokens start over in each table, and are no secrets.
+    /// fails its next check. To a holder of a [`Lease`](crate::Lease), the cause is the same as after `revoke`.
+    ///
+    /// Tokens start over in each table, and are no secrets.
     ///
     /// # Errors
     ///
-    /// [`Lost`] if the lease with this token had ended before. A token that the table does not know for this key is
-    /// [`Lost::Gone`]. No other lease changes.
+    /// [`Lost`] if the lease with this token was released, revoked, replaced or found expired. A token that the table
+    /// does not know for this key is [`Lost::Gone`]. No other lease changes.
     ///
     /// # Panics
     ///

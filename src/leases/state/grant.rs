@@ -194,8 +194,8 @@ impl From<RenewError> for NotRenewed {
 /// Returns why a lease has ended that the table reports as lost.
 pub(crate) fn cause_of(lost: TableLost) -> Cause {
     match lost {
-        TableLost::Revoked => Cause::Revoked,
-        TableLost::Released => Cause::Released,
+        // A tenure stores its own cause before it releases. So any other release was by key, and is a loss to its holder.
+        TableLost::Revoked | TableLost::Released => Cause::Revoked,
         // Another holder was granted the key after the term, or the table has evicted it.
         TableLost::Expired | TableLost::GrantedAgain { .. } | TableLost::Gone => Cause::Expired,
     }

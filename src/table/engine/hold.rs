@@ -170,12 +170,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Returns why the lease of `stamp` is no longer in its slot.
     pub(super) fn lost_reason(slot: &Slot<K>, word: Word, stamp: u64) -> Lost {
         if word.is_dead() && stamp != word.stamp() {
-            if word.is_released() && slot.holder_of(stamp).is_some() {
-                // A release by key has buried the slot, before this lease's winner stored its id.
-                return Lost::Released;
-            }
             // A later request found that the slot could not be granted again, and buried it. Its own grant is in
-            // another slot.
+            // another slot. A release by key that overtook the winner leaves the same word.
             return Lost::GrantedAgain { holder: None, token: None };
         }
         if word.stamp() == stamp {

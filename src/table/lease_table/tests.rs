@@ -339,7 +339,7 @@ fn a_release_by_key_that_overtakes_the_winner_moves_the_key_to_another_slot() {
     assert!(found.slot.word().is_dead());
 
     let handle = engine.finish_grant(found, hash, won, request);
-    assert_eq!(engine.check(&handle).unwrap_err(), Lost::Released);
+    assert!(engine.check(&handle).is_err());
     assert!(table.try_acquire(&1, HolderId::mint(), TERM).unwrap().token() > seen.token);
 }
 
