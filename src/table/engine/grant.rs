@@ -67,7 +67,7 @@ impl<K: Key> Drop for PendingReport<'_, K> {
     }
 }
 
-// ---- without a pin ---------------------------------------------------------------------------------
+// ---- the fast paths --------------------------------------------------------------------------------
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Grants a slot with one CAS. Returns `None` if it is not [grantable](Slot::is_grantable), or has changed.

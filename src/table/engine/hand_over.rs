@@ -160,8 +160,8 @@ impl<K: Key> Shard<K> {
         // The slot cannot be granted again if its stamps are exhausted, or if the previous winner has yet to store its
         // holder id, which would overwrite the next holder's (invariant P8). The key is then reinserted in another slot.
         let bury = word.stamp() == STAMP_MAX || !slot.is_recording_over(word);
-        // SAFETY: a word that is leased, or that a search found, is published, and callers pass no other. `ctx` is
-        // pinned since before they found it.
+        // SAFETY: a word that is leased, or that a search found, is published, and callers pass no other. Their pin or
+        // linked peek has protected the page since before they found it.
         let key = bury.then(|| Arc::new(unsafe { slot.clone_key() }));
         // The term counts from the grant, not from before a key was cloned.
         let refreshed;
@@ -326,7 +326,7 @@ impl<K: Key> Shard<K> {
     pub(crate) fn orphan_for(&self, found: &SlotRef<'_, K>, hash: Hash) -> Option<Serial> {
         let orphans = self.queues.lock().orphans_of(hash);
         let slot = found.page.slot(found.index);
-        // SAFETY: the slot was found by a search, which finds published ones only, under a pin that still lasts.
+        // SAFETY: the slot was found by a search, which finds published ones only, under a lasting pin or linked peek.
         let is_its = |key: &K| unsafe { slot.with_key(|own| own == key) };
         for (serial, key) in &orphans {
             if key.downcast_ref().is_some_and(is_its) {

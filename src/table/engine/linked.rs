@@ -26,6 +26,9 @@ pub(super) struct LinkedPage<'a, K, H> {
 pub(super) type LinkedPeek<'a, K> = LinkedPage<'a, K, Peek<'a>>;
 
 /// A linked peek that continues on a slow path. The peek still protects its page, and the pin any further ones.
+///
+/// Slow paths take a pin as the sign that their page is protected. That holds for this pin and the linked page, as the
+/// reference to that page cannot outlive the peek.
 pub(super) struct PinnedPeek<'a, K> {
     // Dropped first, so that no page is protected while the pin's wakers run.
     pub(super) linked: LinkedPeek<'a, K>,
@@ -93,7 +96,7 @@ impl<K, H> LinkedPage<'_, K, H> {
     }
 
     /// Like [`find`](Self::find), but compares at most one key, so that no call is inside a loop. The error is the index at
-    /// which the search continues.
+    /// which the search continues. If another key has the same tag, that search compares it again.
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn find_first<Q>(&self, hash: Hash, key: &Q) -> Result<SlotRef<'_, K>, usize>
     where

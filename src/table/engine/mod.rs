@@ -9,15 +9,16 @@
 //! | a [**linked peek**](linked) | always; the next peek there needs none | all of one page, including its keys | `begin_linked_peek` |
 //! | a **pin** | for each page | any pages, which it may also replace | `pin` |
 //!
-//! A call starts with a peek, and pins only if it finds something unusual. `docs/internals/protocol.md` has the proofs.
+//! The calls below start with a peek, and pin only if they find something unusual. Rarer ones, such as `revoke`, always pin.
+//! `inspect` takes the steps of a linked peek with a pin's hazard pointer. `docs/internals/protocol.md` has the proofs.
 //!
 //! # A grant
 //!
-//! 1. `acquire` in [`acquire`] hashes the key and finds its slot: in a peek for a 64-bit integer, and otherwise in a linked one.
+//! 1. `acquire` in [`acquire`] hashes the key and finds the slot of a 64-bit integer in a peek. `acquire_linked` finds any other.
 //! 2. `try_grant` in [`grant`] takes a vacant slot. `grant_vacant` makes the CAS and schedules the expiry, and `finish_grant`
 //!    stores the holder and returns the handle.
 //! 3. Otherwise `refuse_peeked` rejects the request, or `attempt` takes over an expired lease. A new key is first
-//!    [inserted](insert).
+//!    [inserted](insert); `grant_new` in [`new_key`] inserts an integer together with its lease.
 //!
 //! # A renewal
 //!
@@ -28,16 +29,18 @@
 //! # A release
 //!
 //! 1. `release_fast` in [`release`] peeks at the handle's slot, and makes the CAS to a vacant word.
-//! 2. If the lease has waiters or its end is reported, `release_found` ends it under a pin. It then
+//! 2. If its page was replaced, `release_peeked` in [`by_grant`] does that in the successor.
+//! 3. If the lease has waiters or its end is reported, `release_found` ends it under a pin. It then
 //!    [hands the key over](hand_over), and emits the [event](report).
 //!
 //! # An expiry
 //!
-//! A lease expires when the clock passes the deadline in its word, without any store. Then one of two threads ends it:
+//! A lease expires when the clock passes the deadline in its word, without any store. The first thread to find that ends it:
 //!
 //! - The next request for the key takes it over, in `attempt`.
 //! - The sweeper, if the table has one, takes the page from the timer wheel in [`sweep`]. `scan` in [`visit`] then ends each
 //!   expired lease of that page with a CAS, and schedules the page again.
+//! - A page [replacement](replace) may leave it behind. A lease with waiters is [handed over](hand_over) instead.
 //!
 //! # The files
 //!

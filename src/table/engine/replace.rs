@@ -400,7 +400,7 @@ where
         // One guard for all keys, not `Slot::clone_key` for each.
         cloning(|| {
             for index in Indices(plan.keep) {
-                // SAFETY: the slot was found published, in a page that the pin of `ctx` protects.
+                // SAFETY: the slot was found published, in a page that the caller's pin or linked peek protects.
                 let key = unsafe { old.slot(index).with_key(K::clone) };
                 // Only a split needs the hash. The slot's identity has the bits that choose its home.
                 let is_upper = || {

@@ -87,7 +87,7 @@ impl<K> Hub<K> {
         K: Clone,
     {
         let slot = page.slot(index);
-        // SAFETY: a leased slot is published, and the caller's pin protects its page.
+        // SAFETY: a leased slot is published, and the caller's pin or linked peek protects its page.
         let key = unsafe { slot.clone_key() };
         let deadline = page.clock_tick(word.tick());
         let expired = cause == EndCause::Expired;

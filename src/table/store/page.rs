@@ -476,7 +476,7 @@ impl<K> Page<K> {
                     dead += 1;
                     continue;
                 }
-                // SAFETY: the slot is published, and the caller is pinned.
+                // SAFETY: the slot is published, and the caller's pin or linked peek protects the page.
                 if word.is_published() && unsafe { slot.with_key(|k| k.borrow() == key) } {
                     return Ok((index, word));
                 }

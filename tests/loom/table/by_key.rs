@@ -2,12 +2,13 @@
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use leasehold::Token;
 use leasehold::clock::ManualClock;
 use leasehold::table::Lost;
 
 use super::waiters::{Waiter, held, patient, try_acquire};
 use crate::stalls::{Stall, at_each_load};
-use crate::support::{TERM, explore, holder};
+use crate::support::{TERM, Table, explore, holder};
 
 /// Who waits for the lease when it is released.
 #[derive(Clone, Copy, PartialEq)]
@@ -83,4 +84,24 @@ fn release_by_key_against_the_holder_and_its_next_lease() {
         assert!(next.check().is_ok());
         outcomes.reach(if by_key.is_ok() { "by key" } else { "by the holder" });
     });
+}
+
+/// A renewal or a page replacement fails the CAS of the release, which then tries again.
+#[test]
+fn release_by_key_against_a_changed_word() {
+    let changes: [fn(&Table, Token); 2] = [
+        |table, token| _ = table.renew_by_key(&1, token, 2 * TERM),
+        |table, _| table.evict_beside(&1),
+    ];
+    for change in changes {
+        at_each_load(move |stall| {
+            let table = patient(&ManualClock::new());
+            let token = table.try_acquire(&1, holder(1), TERM).unwrap().into_grant().token();
+            let other = table.clone();
+            let rival = stall.spawn(move || change(&other, token));
+            let released = table.release_by_key(&1, token);
+            rival.join();
+            assert_eq!((released, table.inspect(&1)), (Ok(()), None));
+        });
+    }
 }

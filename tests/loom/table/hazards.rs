@@ -69,6 +69,24 @@ fn used_spare_against_reuse() {
     });
 }
 
+/// A reported release clones the key in its handle's slot, without a lookup in the directory.
+#[test]
+fn reported_release_against_reuse() {
+    at_each_load(|stall| {
+        let table = table();
+        let mut ends = table.subscribe(1).unwrap();
+        let lease = table.try_acquire(&Name(2), holder(1), TERM).unwrap();
+        let other = table.clone();
+        let replacer = stall.spawn(move || {
+            other.evict_beside(&Name(2));
+            other.evict_beside(&Name(2));
+        });
+        let released = lease.release();
+        replacer.join();
+        assert_eq!((released, ends.try_recv().map(|end| end.key.0)), (Ok(()), Some(2)));
+    });
+}
+
 /// A report reads the list of subscriptions, while a new subscription replaces and frees it.
 #[test]
 fn report_against_a_freed_list() {
