@@ -234,7 +234,9 @@ impl<'a> Plan<'a> {
                 let outcome = results.0.entry(key);
                 let outcome =
                     outcome.or_insert(Outcome { verdict: Verdict::Untried, reason: String::new() });
-                if matches!(verdict, Verdict::Fails(_)) {
+                // The first failure outdates the reason why no model failed. A note on an earlier failure stays.
+                let has_failed_before = matches!(outcome.verdict, Verdict::Fails(_));
+                if matches!(verdict, Verdict::Fails(_)) && !has_failed_before {
                     outcome.reason.clear();
                 }
                 outcome.verdict = verdict;

@@ -2,10 +2,11 @@
 //!
 //! Loom needs a fence to order a sequentially consistent store before a load, and its fence also orders the thread with
 //! every other that has made one. A fence in each lookup would hide the faults of all other orderings. So only the
-//! models of the hazard pointers themselves have it. The others get the guarantee that those check, and no more:
+//! models of the hazard pointers themselves have it. The others get the guarantee that those check:
 //! either a reader sees what was unlinked before a scan, or that scan sees the reader's hazard pointer.
+//! As a side effect, a pin or linked peek acquires what another reader did before its last release fence.
 //!
-//! In those models, `StickyHazard::try_begin` gets no guarantee at all, as modelling it multiplies the schedules of every
+//! In the other models, `StickyHazard::try_begin` gets no guarantee at all, as modelling it multiplies the schedules of every
 //! peek. So a model that restarts a worn page must call [`fence_hazard_pointers`].
 
 use core::cell::Cell;

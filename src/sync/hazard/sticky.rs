@@ -85,7 +85,7 @@ impl StickyHazard {
     /// Gives up the idle address, as the use of another one does.
     #[cfg(any(leasehold_loom, leasehold_shuttle))]
     pub(crate) fn forget(&self) {
-        // Not null: a running thread moves from page to page, and starts from null only once.
+        // Not null: a running thread moves from page to page, and rarely starts from null.
         let other = core::ptr::without_provenance_mut(2 * ACTIVE);
         // Release: as in `end`.
         self.0.0.store(other, Ordering::Release);

@@ -119,11 +119,10 @@ fn against_next_life(peek: Peek, retire: fn(&Table, usize)) {
     });
 }
 
+/// No page restarts, so the peek must be right without its fence.
 #[test]
 fn new_key_against_a_draft() {
-    for peek in Peek::BOTH {
-        against_next_life(peek, |table, _| table.evict_beside(&0));
-    }
+    against_next_life(Peek::First, |table, _| table.evict_beside(&0));
 }
 
 /// The insertion begins after the scan that has restarted the page. The next life has the floor of the first.
