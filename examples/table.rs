@@ -11,11 +11,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::{self, Receiver, Sender, TryRecvError};
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::Duration;
 
 use leasehold::Fenced;
-use leasehold::table::{Grant, HolderId, LeaseGuard, LeaseTable, TryAcquireError};
+use leasehold::table::TryAcquireError::{Closed, Full, Held};
+use leasehold::table::{Grant, HolderId, LeaseGuard, LeaseTable};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -60,7 +61,6 @@ fn work(shared: &Shared, inbox: &Receiver<(usize, Grant)>) -> Result<(), Error> 
 
 struct Worker {
     id: HolderId,
-    thread: JoinHandle<()>,
     sender: Sender<(usize, Grant)>,
     grants: HashMap<usize, Grant>,
 }
@@ -69,22 +69,22 @@ impl Worker {
     fn spawn(shared: Arc<Shared>) -> Self {
         let id = HolderId::mint();
         let (sender, inbox) = mpsc::channel();
-        let thread = thread::spawn(move || {
+        thread::spawn(move || {
             if let Err(error) = work(&shared, &inbox) {
                 eprintln!("worker {id} stopped: {error}");
             }
         });
-        Self { id, thread, sender, grants: HashMap::new() }
+        Self { id, sender, grants: HashMap::new() }
     }
 
     fn assign(&mut self, shared: &Shared, partition: usize) -> Result<(), Error> {
         let grant = match shared.table.try_acquire(&partition, self.id, FIRST_TERM) {
             Ok(lease) => lease.into_grant(),
-            Err(TryAcquireError::Held(_) | TryAcquireError::Closed) => return Ok(()),
+            Err(Held(_) | Full { .. } | Closed) => return Ok(()), // Left to the next poll.
             Err(error) => return Err(error.into()),
         };
         self.grants.insert(partition, grant);
-        _ = self.sender.send((partition, grant)); // The next poll finds a dead worker.
+        _ = self.sender.send((partition, grant)); // If the worker is dead, the lease expires.
         Ok(())
     }
 }
@@ -92,19 +92,16 @@ impl Worker {
 fn supervise(shared: &Arc<Shared>) -> Result<(), Error> {
     let mut workers = Vec::from_iter((0..WORKERS).map(|_| Worker::spawn(shared.clone())));
     while !shared.stop.load(Relaxed) && !shared.table.is_closed() {
-        for partition in 0..PARTITIONS {
+        for partition in (0..PARTITIONS).filter(|key| shared.table.inspect(key).is_none()) {
             let worker = &mut workers[partition % WORKERS];
-            let is_free = shared.table.inspect(&partition).is_none();
-            let has_lost_it = is_free && worker.grants.remove(&partition).is_some();
-            if has_lost_it || worker.thread.is_finished() {
+            if worker.grants.remove(&partition).is_some() {
+                eprintln!("replacing worker {}, which has lost partition {partition}", worker.id);
                 for grant in worker.grants.values() {
                     _ = shared.table.release(*grant); // Never ends another holder's lease.
                 }
                 *worker = Worker::spawn(shared.clone());
             }
-            if is_free {
-                worker.assign(shared, partition)?;
-            }
+            worker.assign(shared, partition)?;
         }
         thread::sleep(POLL);
     }

@@ -2,6 +2,8 @@
 //! tolerates further restarts. A lease that must not expire lasts an hour.
 
 use std::sync::Mutex;
+use std::thread::JoinHandle;
+use std::time::Instant;
 
 use leasehold::Token;
 use leasehold::table::{Revoke, TableId};
@@ -163,11 +165,29 @@ fn a_worker_shortens_its_first_term() {
 }
 
 #[test]
-fn the_unread_grants_of_a_dead_worker_need_not_expire() {
-    let (service, hang) = Service::with_hung_workers();
-    drop(hang);
-    service.expect_progress(0..PARTITIONS);
+fn a_failed_startup_is_retried_but_not_at_once() {
+    let begun = Instant::now();
+    let (has_started, starts) = mpsc::channel();
+    let service = Service::with_startup(move || {
+        _ = has_started.send(());
+        std::panic::resume_unwind(Box::new("a panic that prints nothing"));
+    });
+    for _ in 0..=WORKERS {
+        starts.recv_timeout(TERM * 120).expect("a worker starts");
+    }
+    // Load can only make this later.
+    assert!(begun.elapsed() > FIRST_TERM / 2, "the restart came at once");
     service.stop();
+}
+
+#[test]
+fn an_assignment_skips_a_full_table() {
+    let table = LeaseTable::builder().max_capacity(1).build().unwrap();
+    let shared = Arc::new(Shared { table, ..Shared::default() });
+    let mut worker = Worker::spawn(shared.clone());
+    let _lease = shared.table.try_acquire(&PARTITIONS, HolderId::mint(), HOUR).unwrap();
+    worker.assign(&shared, 0).unwrap();
+    assert!(worker.grants.is_empty());
 }
 
 #[test]
