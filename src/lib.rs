@@ -5,14 +5,14 @@
 //! earlier ones for its resource, so the resource can reject a slow worker's late write once a successor has presented
 //! its token.
 //!
-//! A [`LeaseTable`] grants, renews or releases a recurring key with one CAS:
+//! A [`LeaseTable`] grants, renews or releases a known key with one CAS:
 //!
 //! ```
 //! use leasehold::table::{HolderId, LeaseTable};
 //! use std::{thread::sleep, time::Duration};
 //!
 //! let table = LeaseTable::<String>::new();
-//! let ttl = Duration::from_secs(1);
+//! let ttl = Duration::from_secs(2);
 //!
 //! let first = table.try_acquire("report", HolderId::new(1)?, ttl)?; // Never waits.
 //! first.renew(ttl)?; // The heartbeat.

@@ -53,7 +53,7 @@ const SUBJECTS: &[(&str, &str)] = &[
 
 /// What follows the subject, by a pattern of the cell that has its largest ratio.
 const CONDITIONS: &[(&str, &str)] = &[
-    ("transfers_threads_keys8_*", " by threads on eight hot keys"),
+    ("transfers_threads_keys8_*", " while threads contend for eight keys"),
     ("transfers_tasks_keys16_*", " by tasks on 16 hot keys"),
     ("*_steady/p50", " at p50 under load"),
     ("*_steady/p99", " at p99 under load"),

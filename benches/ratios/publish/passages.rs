@@ -1,7 +1,7 @@
 //! The generated text outside the manual's tables: the words of each line, and the cells of its values.
 
 use super::Value::{Cell, FastestPeer, LargestRatio, Losses, Machines, Provenance, Versus};
-use super::results::Field::{Ours, Requests, Stalls};
+use super::results::Field::{Requests, Stalls};
 use super::{Line, Passage, Value};
 
 const fn line(text: &'static str, values: &'static [Value]) -> Line {
@@ -88,12 +88,21 @@ pub(super) const SUMMARY: Passage = Passage {
             ],
         ),
         line(
-            "| Renew | {} | {} | {} | {} |",
+            "| Renew through the guard; peers look up the key | {} | {} | {} | {} |",
             &[
                 Versus("renew_key1k/best"),
                 Versus("renew_key1k_t2/best"),
                 Versus("renew_key1k_string/best"),
                 Versus("renew_key1k_string_t2/best"),
+            ],
+        ),
+        line(
+            "| Renew by key | {} | {} | {} | {} |",
+            &[
+                Versus("renew_by_key_key1k/best"),
+                Versus("renew_by_key_key1k_t2/best"),
+                Versus("renew_by_key_key1k_string/best"),
+                Versus("renew_by_key_key1k_string_t2/best"),
             ],
         ),
         line(
@@ -120,9 +129,9 @@ pub(super) const SUMMARY: Passage = Passage {
             &[Machines],
         ),
         line(
-            "A new key needs an insertion, so acquiring and releasing it takes {} for sharded `HashMap`s. \
-             `Leases` is made for such keys, and takes {}.",
-            &[Versus("one_off_u64_t1/maps"), Cell("calls_leases_new/clock", Ours)],
+            "A new key needs an insertion: the table's acquire and release then takes {} for sharded `HashMap`s. \
+             Use `Leases` for such keys.",
+            &[Versus("one_off_u64_t1/maps")],
         ),
         line("", &[]),
         line(
