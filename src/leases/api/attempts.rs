@@ -179,7 +179,7 @@ impl<K: Key> Plan<K> {
     }
 
     /// Asks for one key, and queues for it if it is held.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn ask(&self, holder: &Arc<HolderState<K>>, key: &K) -> Asked<K> {
         // Any other timeout is for all keys together.
         let limit = || self.limit.filter(Duration::is_zero);
@@ -192,14 +192,14 @@ impl<K: Key> Plan<K> {
     }
 
     /// Asks for a plain lease. `configure` sets what the request does if the key is held.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn ask_plain(
         &self,
         holder: &Arc<HolderState<K>>,
         key: &K,
         configure: impl FnOnce(Acquire<K>) -> Acquire<K>,
     ) -> Asked<K> {
-        match acquire::start::<K, false>(holder.clone(), key.clone()) {
+        match acquire::start_inline::<K, false>(holder.clone(), key.clone()) {
             Ok(held) => Break(Ok(Lease::new(held))),
             Err(start) => Acquire::resume(start, |it| configure(it.bounded(self.max_waiters)))
                 .map_continue(Next::Plain),

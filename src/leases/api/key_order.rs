@@ -43,7 +43,7 @@ impl<K> KeyOrder<K> {
     }
 
     /// Takes an item for each of the sorted keys, and puts them in the caller's order.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn restore<T>(&self, items: &mut [T]) {
         // A copy, as another attempt may need them again.
         let positions = &mut *ShortList::from_iter(self.0.iter().map(|(_, position)| *position));

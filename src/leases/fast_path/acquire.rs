@@ -59,6 +59,15 @@ pub(crate) fn start<K: Key, const IS_LOCK: bool>(
     holder: Arc<HolderState<K>>,
     key: K,
 ) -> Started<K> {
+    start_inline::<K, IS_LOCK>(holder, key)
+}
+
+/// Like [`start`], for the loop of a request for several keys. The compiler inlines `start` only into a sole caller.
+#[cfg_attr(not(debug_assertions), inline(always))]
+pub(crate) fn start_inline<K: Key, const IS_LOCK: bool>(
+    holder: Arc<HolderState<K>>,
+    key: K,
+) -> Started<K> {
     let Some(index) = &holder.leases.index else { return start_without_index(holder, key) };
     match NonZeroUsize::new(index.active()) {
         // SAFETY: every index has the first level.
