@@ -35,6 +35,7 @@ use leasehold::sessions::SessionToken;
 use leasehold::table::{HolderId, LeaseTable};
 use leasehold::{
     Acquire, Holder, Key, KeyedLock, KeyedRwLock, Lease, LeasedMap, Leases, LockedMap, Sessions,
+    Token,
 };
 
 const LIMITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../instructions.limits");
@@ -54,7 +55,7 @@ type Run = fn(u64);
 
 const OPERATIONS: &[(&str, Run)] = &[
     ("check", check),
-    ("renew", renew),
+    ("renew", |times| renew(times, &LeaseTable::new())),
     ("refusal", refusal),
     ("grant_release_resource", grant_release_resource),
     ("grant_release_key", grant_release_key),
@@ -63,6 +64,16 @@ const OPERATIONS: &[(&str, Run)] = &[
     ("check_by_grant", check_by_grant),
     ("renew_by_grant", renew_by_grant),
     ("grant_release_by_grant", grant_release_by_grant),
+    ("grant_release_str", |times| grant_release_of(times, name(1))),
+    ("grant_release_u128", |times| grant_release_of(times, 1_u128)),
+    ("grant_release_one_off_str", grant_release_one_off_str),
+    ("grant_release_by_key_str", grant_release_by_key_str),
+    ("grant_release_reported", grant_release_reported),
+    ("refusal_str", refusal_str),
+    ("takeover_str", takeover_str),
+    ("inspect_str", inspect_str),
+    ("renew_by_key_str", renew_by_key_str),
+    ("renew_measured", renew_measured),
     ("sweep_per_expiration", sweep_per_expiration),
     ("lease_check", lease_check),
     ("lease_renew", lease_renew),
@@ -165,9 +176,12 @@ fn check(times: u64) {
     });
 }
 
+fn renew_measured(times: u64) {
+    renew(times, &LeaseTable::builder().histograms().build().expect("settings that agree"));
+}
+
 /// Moves the deadline each time, by more than a tick: a renewal within one tick has nothing to store.
-fn renew(times: u64) {
-    let table = LeaseTable::<u64>::new();
+fn renew(times: u64, table: &LeaseTable<u64>) {
     let lease = table.try_acquire(&1, holder(1), TERM).expect("a new table");
     let mut term = TERM;
     counted(times, || {
@@ -304,6 +318,85 @@ fn grant_release_key(times: u64) {
         let lease = table.try_acquire(&1, holder(1), TERM).expect("it is free");
         black_box(lease.token());
         lease.release().expect("it is held");
+    });
+}
+
+fn name(number: u64) -> String {
+    format!("tenant-1/orders/{number:08}")
+}
+
+fn grant_release_of<K: Key>(times: u64, key: K) {
+    let table = LeaseTable::<K>::new();
+    drop(table.try_acquire(&key, holder(1), TERM));
+    counted(times, || {
+        let lease = table.try_acquire(&key, holder(1), TERM).expect("it is free");
+        black_box(lease.token());
+        lease.release().expect("it is held");
+    });
+}
+
+fn grant_release_one_off_str(times: u64) {
+    let table = repeatable_table::<String>();
+    count_one_offs(times, name, |key| {
+        black_box(table.try_acquire(key, holder(1), TERM).expect("it is free").token());
+    });
+}
+
+fn grant_release_by_key_str(times: u64) {
+    let table = LeaseTable::<String>::new();
+    let key = name(1);
+    counted(times, || {
+        let grant = table.try_acquire(&key, holder(1), TERM).expect("it is free").into_grant();
+        table.release_by_key(&key, grant.token()).expect("it is held");
+    });
+}
+
+/// Counts a grant, its release, and the receipt of the event.
+fn grant_release_reported(times: u64) {
+    let table = LeaseTable::<u64>::builder().sweep_by_hand().build().expect("settings that agree");
+    let mut ends = table.subscribe(16).expect("it needs no thread");
+    counted(times, || {
+        drop(table.try_acquire(&1, holder(1), TERM).expect("it is free"));
+        black_box(ends.try_recv().expect("the release is reported"));
+    });
+}
+
+/// Counts a call on a string that is held.
+fn on_held_str(times: u64, mut call: impl FnMut(&LeaseTable<String>, &String, Token)) {
+    let table = LeaseTable::<String>::new();
+    let key = name(1);
+    let lease = table.try_acquire(&key, holder(1), TERM).expect("a new table");
+    counted(times, || call(&table, &key, lease.token()));
+}
+
+fn refusal_str(times: u64) {
+    on_held_str(times, |table, key, _| {
+        assert!(black_box(table.try_acquire(key, holder(2), TERM)).is_err());
+    });
+}
+
+fn inspect_str(times: u64) {
+    on_held_str(times, |table, key, _| assert!(black_box(table.inspect(key)).is_some()));
+}
+
+/// Moves the deadline each time, as [`renew`] does.
+fn renew_by_key_str(times: u64) {
+    let mut term = TERM;
+    on_held_str(times, |table, key, token| {
+        term += Duration::from_micros(2);
+        table.renew_by_key(key, token, term).expect("it is held");
+    });
+}
+
+fn takeover_str(times: u64) {
+    let clock = ManualClock::new();
+    let builder = LeaseTable::<String>::builder().clock(clock.clone());
+    let table = builder.sweep_by_hand().build().expect("settings that agree");
+    let key = name(1);
+    let term = Duration::from_millis(1);
+    counted(times, || {
+        black_box(table.try_acquire(&key, holder(1), term).expect("it has expired").into_grant());
+        clock.advance(2 * term);
     });
 }
 
@@ -806,7 +899,7 @@ fn compare(compiler: &str, counts: &[(&str, u64)]) -> io::Result<bool> {
 /// Counts an operation, five times if it uses a hash table whose random seed moves the count.
 fn median_count(name: &str) -> io::Result<u64> {
     let is_seeded = matches!(name, "claim_finish" | "lease_heartbeat" | "map_update")
-        || matches!(name, "lease_expiry" | "grant_release_aged")
+        || matches!(name, "lease_expiry" | "grant_release_aged" | "grant_release_one_off_str")
         || name.starts_with("runner_")
         || name.starts_with("session_");
     let runs = match name {
