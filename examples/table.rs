@@ -7,7 +7,6 @@
 #[path = "table/tests.rs"]
 mod tests;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::{self, Receiver, Sender, TryRecvError};
@@ -39,9 +38,9 @@ fn work(shared: &Shared, inbox: &Receiver<(usize, Grant)>) -> Result<(), Error> 
     loop {
         match inbox.try_recv() {
             Ok((partition, grant)) => {
-                let lease = LeaseGuard::from_grant(&shared.table, grant)?;
-                // Shorten the first term, which `renew` would not do.
-                shared.table.set_term(&partition, lease.token(), TERM)?;
+                let Ok(lease) = LeaseGuard::from_grant(&shared.table, grant) else { continue };
+                // Shorten the first term, which `renew` would not do. A loss shows at the next renewal.
+                _ = shared.table.set_term(&partition, lease.token(), TERM);
                 owned.push((partition, lease));
                 continue;
             }
@@ -62,7 +61,7 @@ fn work(shared: &Shared, inbox: &Receiver<(usize, Grant)>) -> Result<(), Error> 
 struct Worker {
     id: HolderId,
     sender: Sender<(usize, Grant)>,
-    grants: HashMap<usize, Grant>,
+    grants: Vec<Grant>,
 }
 
 impl Worker {
@@ -74,7 +73,7 @@ impl Worker {
                 eprintln!("worker {id} stopped: {error}");
             }
         });
-        Self { id, sender, grants: HashMap::new() }
+        Self { id, sender, grants: Vec::new() }
     }
 
     fn assign(&mut self, shared: &Shared, partition: usize) -> Result<(), Error> {
@@ -83,7 +82,7 @@ impl Worker {
             Err(Held(_) | Full { .. } | Closed) => return Ok(()), // Left to the next poll.
             Err(error) => return Err(error.into()),
         };
-        self.grants.insert(partition, grant);
+        self.grants.push(grant);
         _ = self.sender.send((partition, grant)); // If the worker is dead, the lease expires.
         Ok(())
     }
@@ -94,9 +93,9 @@ fn supervise(shared: &Arc<Shared>) -> Result<(), Error> {
     while !shared.stop.load(Relaxed) && !shared.table.is_closed() {
         for partition in (0..PARTITIONS).filter(|key| shared.table.inspect(key).is_none()) {
             let worker = &mut workers[partition % WORKERS];
-            if worker.grants.remove(&partition).is_some() {
-                eprintln!("replacing worker {}, which has lost partition {partition}", worker.id);
-                for grant in worker.grants.values() {
+            if worker.grants.iter().any(|grant| shared.table.check(*grant).is_err()) {
+                eprintln!("replacing worker {}, which has lost a lease", worker.id);
+                for grant in &worker.grants {
                     _ = shared.table.release(*grant); // Never ends another holder's lease.
                 }
                 *worker = Worker::spawn(shared.clone());

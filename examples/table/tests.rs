@@ -154,9 +154,12 @@ fn the_highest_token_fences_off_a_worker_of_a_closed_table() {
 }
 
 #[test]
-fn a_worker_shortens_its_first_term() {
+fn a_worker_skips_a_revoked_grant_and_shortens_the_first_term_of_the_next() {
     let shared = new_shared();
     let worker = Worker::spawn(shared.clone());
+    let revoked = shared.table.try_acquire(&1, worker.id, HOUR).unwrap().into_grant();
+    shared.table.revoke(&1, Revoke::Now).unwrap();
+    worker.sender.send((1, revoked)).unwrap();
     let grant = shared.table.try_acquire(&0, worker.id, HOUR).unwrap().into_grant();
     worker.sender.send((0, grant)).unwrap();
     wait_until("a hang would be detected within a term", || {
