@@ -388,6 +388,7 @@ fn renew_by_key_str(times: u64) {
     });
 }
 
+/// Includes the 40 instructions that advance the clock.
 fn takeover_str(times: u64) {
     let clock = ManualClock::new();
     let builder = LeaseTable::<String>::builder().clock(clock.clone());

@@ -40,6 +40,10 @@ impl Service {
     fn with_startup(startup: impl Fn() + Send + Sync + 'static) -> Self {
         let shared = new_shared();
         STARTUPS.lock().unwrap().push((shared.table.id(), Arc::new(startup)));
+        Self::start(shared)
+    }
+
+    fn start(shared: Arc<Shared>) -> Self {
         let supervisor = thread::spawn({
             let shared = shared.clone();
             move || supervise(&shared)
@@ -199,6 +203,32 @@ fn the_unread_grants_of_a_replaced_worker_need_not_expire() {
     _ = service.shared.table.revoke(&0, Revoke::Now);
     service.expect_progress((0..PARTITIONS).step_by(WORKERS));
     drop(hang);
+    service.stop();
+}
+
+/// The worker loses partition 0, which is never free. Partition 4 becomes free, and was never its own.
+#[test]
+fn a_free_partition_does_not_go_to_a_worker_that_has_lost_another() {
+    let shared = new_shared();
+    let table = &shared.table;
+    let other = table.try_acquire(&WORKERS, HolderId::mint(), HOUR).unwrap();
+    let service = Service::start(shared.clone());
+    // A reacquisition replaces the worker's lease in one step.
+    let paused = loop {
+        let owner = table.inspect(&0).and_then(|lease| lease.holder);
+        match owner.map(|owner| table.reacquire(&0, owner, HOUR)) {
+            Some(Ok(lease)) => break lease,
+            _ => thread::sleep(POLL),
+        }
+    };
+    drop(other);
+    wait_until("the free partition is assigned", || {
+        let owner = table.inspect(&WORKERS).and_then(|lease| lease.holder);
+        assert_ne!(owner, Some(paused.holder()));
+        owner.is_some()
+    });
+    drop(paused);
+    drop(shared);
     service.stop();
 }
 
