@@ -114,6 +114,6 @@ fn renewal_against_another_range() {
 #[test]
 fn inspection_against_another_range() {
     against_another_range(|table, key, token| {
-        assert_eq!(table.inspect(&key).unwrap().token, token)
+        assert_eq!(table.inspect(&key).unwrap().token, token);
     });
 }

@@ -140,7 +140,7 @@ fn stall_once<K: AnyKey>(
             Before::Plain(_) => {}
             // The key is absent, so only the next peek needs the protection.
             Before::Linked => {
-                _ = table.renew_by_key(&new, Token::new(1).unwrap(), TERM).unwrap_err()
+                _ = table.renew_by_key(&new, Token::new(1).unwrap(), TERM).unwrap_err();
             }
             Before::FailedLink => table.fail_to_link(page),
         }
