@@ -255,6 +255,9 @@ mod timers;
 pub use self::grantor::{ListError, OpenError};
 #[doc(no_inline)]
 pub use self::metrics::{Deadlock, Holding, PauseMonitor, Recording};
+#[cfg(leasehold_loom)]
+#[doc(hidden)]
+pub use clock::window::modelled::WindowModel;
 #[doc(hidden)]
 pub use compat::*;
 pub use fence::{Fence, Fenced, StaleToken};

@@ -10,6 +10,8 @@ mod std_clock;
 #[cfg(feature = "tokio")]
 mod tokio;
 pub(crate) mod wall;
+#[cfg(not(leasehold_shuttle))]
+pub(crate) mod window;
 
 pub use self::boot::BootClock;
 pub use self::coarse::{CoarseClock, CoarseClockError};
@@ -40,10 +42,10 @@ use crate::sync::std_arc::Arc;
 /// |---|---|---|---|---|
 /// | reads | the cycle counter | the system's monotonic clock | one atomic that a thread advances | one atomic that the test advances |
 /// | a tick | 0.55 to 1.1 µs, calibrated | 1.024 µs | the period, 1 ms by default | 1 µs |
-/// | machine suspended | by hardware: time stops, continues, or restarts from zero | time stops on Linux and macOS, continues on Windows | time stops | no effect |
+/// | machine suspended | by hardware: time stops or continues | time stops on Linux and macOS, continues on Windows | time stops | no effect |
 /// | process stopped | time continues | time continues | time stops | no effect |
-/// | steps back | when a hypervisor or a resume moves the counter | never | never | when the test says so |
-/// | across cores | as consistent as the counters | as consistent as the OS clock | one shared value | one shared value, with an optional skew per thread |
+/// | steps back | by at most 125 ms, [if the counter does](QuantaClock#monotonicity) | never | never | when the test says so |
+/// | across cores | as consistent as the counters, and always within 125 ms | as consistent as the OS clock | one shared value | one shared value, with an optional skew per thread |
 ///
 /// [`BootClock`], which remote leases use, behaves like `StdClock` but also counts the time in suspend.
 ///
@@ -56,9 +58,11 @@ use crate::sync::std_arc::Arc;
 /// the table, even while its thread exits: a guard in a thread-local reads the clock when it is dropped.
 ///
 /// Readings may start at any tick below 2^63, and should be monotonic. If the clock does step back, on one thread or on
-/// all, nothing panics and a lease that was reported lost stays lost. Other leases last correspondingly longer. Cores
-/// may disagree by less than a tick, because a lease is valid only before its deadline and can be taken over only after
-/// it.
+/// all, nothing panics and a lease that was reported lost stays lost. Other leases last correspondingly longer. After
+/// a step that exceeds a table's retention, so can the leases that it grants later. Only [`QuantaClock`] corrects its own steps.
+///
+/// Cores may disagree by less than a tick, because a lease is valid only before its deadline and can be taken over only
+/// after it.
 ///
 /// # Example
 ///

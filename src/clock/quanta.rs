@@ -5,12 +5,27 @@ use core::ops::RangeInclusive;
 use core::time::Duration;
 use std::time::Instant;
 
+use crossbeam_utils::CachePadded;
+
 use super::calibration::{Clocks, SPAN, verify};
+use super::std_clock::RATE;
+#[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
+use super::window::{Sources, Window};
 use super::{BootClock, Clock, TickRate};
 use crate::sync::std_once::OnceLock;
 use crate::threads::fork::SetUp;
 
 /// The default clock: the CPU's cycle counter, in ticks of 0.55 to 1.1 µs.
+///
+/// # Monotonicity
+///
+/// The clock never steps back by more than 125 ms, even if the counter does. A counter can restart from zero when the
+/// machine resumes from a suspend, fall when a virtual machine is migrated, or lag on one core. Once a reading shows
+/// that, the whole process continues on the system's monotonic clock, at the same tick rate. Leases and timeouts then
+/// still expire on time. The change is permanent, and readings take two to three times as long afterwards.
+///
+/// The change can move the clock forward by up to 125 ms, plus the time that the counter has lost against the system's
+/// clock. Readings are lock-free, and write to shared memory about ten times a second.
 ///
 /// # Limits
 ///
@@ -18,15 +33,17 @@ use crate::threads::fork::SetUp;
 ///   a way that preemption cannot distort. The error is at most 0.05%, unless the OS clock is too coarse to show that.
 ///   The rate is the same for every table of the process, and is not corrected later. An implausible result (below 10
 ///   kHz, above 128 GHz) is replaced by 1 GHz.
-/// - **Suspension depends on the hardware.** The counter may stop, continue or restart from zero. After a restart,
-///   existing leases last longer by as much as the counter fell.
-/// - **It is not always monotonic.** Migrating or restoring a virtual machine can make the counter jump either way. The
-///   clock does not check whether the OS has marked the counter unstable.
+/// - **Suspension depends on the hardware.** The time in suspend counts if the counter keeps running. Otherwise it counts
+///   only if it does for [`StdClock`](super::StdClock).
+/// - **A jump forward ends leases early.** Migrating or restoring a virtual machine can cause one. The clock does not
+///   check whether the OS has marked the counter unstable.
+/// - **A small step back can go unnoticed.** Leases then last that much longer. A step is small if it is below 125 ms
+///   plus an eighth of the time for which the process has not read the clock.
 /// - **Cores can disagree.** Their counters are normally within a few nanoseconds, and reads are not serialised with
-///   the surrounding instructions. Both effects are far below a tick. A larger skew makes a lease expire that much
-///   early or late, depending on which core checks it.
+///   the surrounding instructions. Both effects are far below a tick. A skew of up to 125 ms can go unnoticed. It makes a
+///   lease expire that much early or late, depending on which core checks it.
 ///
-/// If any of this matters (on a laptop, or on a machine whose kernel prefers another clock source), use
+/// If any of this matters (as on a machine whose kernel prefers another clock source), use
 /// [`StdClock`](super::StdClock) or [`BootClock`](super::BootClock). Reading them takes two to three times as long.
 ///
 /// Without a counter that runs at a constant rate, this clock reads the system's monotonic clock instead, in ticks of
@@ -44,13 +61,8 @@ use crate::threads::fork::SetUp;
 /// ```
 #[derive(Clone)]
 pub struct QuantaClock {
-    /// `None` if the counter cannot be calibrated in this process.
-    counter: Option<::quanta::Clock>,
-    /// Whether `counter` is the TSC, which [`now`](Clock::now) then reads without a call into `quanta`.
-    is_tsc: bool,
-    /// The number of the counter's low bits that are below a tick.
-    shift: u32,
-    rate: TickRate,
+    /// Padded, so that no neighbouring static that is often written shares the cache line of the window.
+    source: &'static CachePadded<Source>,
 }
 
 impl QuantaClock {
@@ -69,38 +81,123 @@ impl QuantaClock {
     /// ```
     #[must_use]
     pub fn new() -> Self {
-        static CLOCK: OnceLock<QuantaClock> = OnceLock::new();
+        static SOURCE: OnceLock<CachePadded<Source>> = OnceLock::new();
         static CALIBRATION: SetUp = SetUp::new();
         if cfg!(miri) {
             // `quanta` detects the counter with inline assembly, which Miri cannot run.
             return Self::without_counter();
         }
-        if CLOCK.get().is_none() && !CALIBRATION.begin() {
+        if SOURCE.get().is_none() && !CALIBRATION.begin() {
             // This `OnceLock` and quanta's own would wait for a thread that stayed in the parent.
             return Self::without_counter();
         }
         let calibrate = || {
             let counter = ::quanta::Clock::new();
-            Self::checked(counter.delta_as_nanos(0, 1 << SPAN), counter)
+            CachePadded::new(Source::checked(counter.delta_as_nanos(0, 1 << SPAN), counter))
         };
-        CLOCK.get_or_init(calibrate).clone()
+        Self { source: SOURCE.get_or_init(calibrate) }
     }
 
     fn without_counter() -> Self {
-        Self { counter: None, is_tsc: false, shift: 0, rate: BootClock.rate() }
+        static SOURCE: CachePadded<Source> = CachePadded::new(Source::unguarded(None, 0, RATE));
+        Self { source: &SOURCE }
+    }
+}
+
+/// The calibrated counter, which all clocks of a process share.
+struct Source {
+    /// Closed from the start if `counter` is an OS clock. Models have none, as their atomics cannot be in a static.
+    #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
+    window: Window,
+    /// Tick 0 of the OS clock that replaces a faulty counter. `None` if `counter` is itself an OS clock.
+    ///
+    /// It is not a [`BootClock`]. Threads sleep by `Instant`, and a counter that stops in a suspend is not faulty.
+    #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
+    origin: Option<Instant>,
+    /// `None` if the counter cannot be calibrated in this process.
+    counter: Option<::quanta::Clock>,
+    /// The number of the counter's low bits that are below a tick.
+    shift: u32,
+    rate: TickRate,
+}
+
+impl Source {
+    /// Returns a source whose readings are not checked.
+    const fn unguarded(counter: Option<::quanta::Clock>, shift: u32, rate: TickRate) -> Self {
+        Self {
+            #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
+            window: Window::closed(),
+            #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
+            origin: None,
+            counter,
+            shift,
+            rate,
+        }
     }
 
-    /// Returns a clock on a counter of which 2^[`SPAN`] counts are said to last `claimed` nanoseconds.
+    /// Returns a source on a counter of which 2^[`SPAN`] counts are said to last `claimed` nanoseconds.
     fn checked(claimed: u64, counter: ::quanta::Clock) -> Self {
         let nanos = checked_rate(&counter, claimed);
         let (shift, rate) = plan(nanos);
-        Self { is_tsc: is_tsc(&counter, nanos), counter: Some(counter), shift, rate }
+        // `quanta` reads a hardware counter only on these two processors.
+        let is_hardware = cfg!(target_arch = "aarch64") || is_tsc(&counter, nanos);
+        let source = Self::unguarded(Some(counter), shift, rate);
+        if is_hardware { source.guarded() } else { source }
     }
 
-    #[cfg_attr(target_arch = "x86_64", cold)]
     #[inline]
     fn raw(&self) -> u64 {
         self.counter.as_ref().map_or_else(|| BootClock.now(), ::quanta::Clock::raw)
+    }
+}
+
+#[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
+impl Source {
+    fn guarded(mut self) -> Self {
+        self.origin = Some(Instant::now());
+        self.window = Window::open(self.shift, self.rate, &self);
+        self
+    }
+
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    fn now(&self) -> u64 {
+        if !cfg!(any(target_arch = "x86_64", target_arch = "aarch64")) {
+            return self.raw() >> self.shift;
+        }
+        match self.window.try_read(|| self.count()) {
+            Some(tick) => tick,
+            None => self.now_outside_window(),
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn now_outside_window(&self) -> u64 {
+        if self.origin.is_some() { self.window.read(self) } else { self.raw() >> self.shift }
+    }
+}
+
+#[cfg(any(leasehold_loom, leasehold_shuttle))]
+impl Source {
+    fn guarded(self) -> Self {
+        self
+    }
+
+    fn now(&self) -> u64 {
+        self.raw() >> self.shift
+    }
+}
+
+#[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
+impl Sources for Source {
+    /// On x86-64, only the TSC gets an open window. So this needs no call into `quanta` there.
+    #[inline(always)]
+    fn count(&self) -> u64 {
+        if cfg!(target_arch = "x86_64") { read_tsc() } else { self.raw() }
+    }
+
+    fn os_tick(&self) -> u64 {
+        self.origin.map_or(0, |origin| self.rate.ticks_floor(origin.elapsed()))
     }
 }
 
@@ -116,9 +213,9 @@ fn read_tsc() -> u64 {
 
 /// Returns whether `quanta` reads the TSC. If it reads the OS clock, a count lasts exactly 1 ns.
 fn is_tsc(counter: &::quanta::Clock, nanos: u64) -> bool {
-    cfg!(target_arch = "x86_64")
-        && nanos != 1 << SPAN
-        && [counter.raw(), read_tsc(), counter.raw()].is_sorted()
+    let agrees = || [counter.raw(), read_tsc(), counter.raw()].is_sorted();
+    // The thread may move to a lagging core during the first comparison, and that counter needs the window most.
+    cfg!(target_arch = "x86_64") && nanos != 1 << SPAN && (agrees() || agrees())
 }
 
 impl Default for QuantaClock {
@@ -130,18 +227,18 @@ impl Default for QuantaClock {
 impl Clock for QuantaClock {
     #[inline]
     fn now(&self) -> u64 {
-        (if self.is_tsc { read_tsc() } else { self.raw() }) >> self.shift
+        self.source.now()
     }
 
     #[inline]
     fn rate(&self) -> TickRate {
-        self.rate
+        self.source.rate
     }
 }
 
 impl fmt::Debug for QuantaClock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("QuantaClock").field("now", &self.now()).field("rate", &self.rate).finish()
+        f.debug_struct("QuantaClock").field("now", &self.now()).field("rate", &self.rate()).finish()
     }
 }
 
@@ -274,14 +371,15 @@ mod tests {
 
     #[test]
     fn a_counter_that_quanta_left_at_its_initial_rate_is_corrected() {
-        let clock = QuantaClock::checked(1 << SPAN, ::quanta::Clock::new());
-        assert_ticks_take_their_time(&clock);
+        let source = CachePadded::new(Source::checked(1 << SPAN, ::quanta::Clock::new()));
+        assert_ticks_take_their_time(&QuantaClock { source: Box::leak(Box::new(source)) });
     }
 
     #[test]
     fn the_inlined_read_agrees_with_quanta() {
         let clock = QuantaClock::new();
-        let by_quanta = QuantaClock { is_tsc: false, ..clock.clone() };
+        let Source { counter, shift, rate, .. } = &**clock.source;
+        let by_quanta = Source::unguarded(counter.clone(), *shift, *rate);
         assert!([by_quanta.now(), clock.now(), by_quanta.now()].is_sorted());
         assert!(!is_tsc(&::quanta::Clock::mock().0, 1 << 38));
     }

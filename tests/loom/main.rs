@@ -2,6 +2,7 @@
 #![cfg(leasehold_loom)]
 
 mod claims;
+mod clock;
 mod ends;
 mod events;
 mod fence;
