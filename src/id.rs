@@ -1,7 +1,8 @@
 //! Identifiers of a holder ([`HolderId`]), a grant ([`Token`]) and a table ([`TableId`]).
 
 use core::fmt;
-use core::num::NonZeroU64;
+use core::num::{NonZeroU64, ParseIntError};
+use core::str::FromStr;
 
 use crate::sync::process;
 
@@ -254,6 +255,31 @@ impl fmt::Display for Token {
     }
 }
 
+impl FromStr for Token {
+    type Err = ParseIntError;
+
+    /// Parses a token from the decimal number that its `Display` writes.
+    ///
+    /// # Errors
+    ///
+    /// [`ParseIntError`] if the text is not a number from 1 to `u64::MAX`.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::Token;
+    ///
+    /// let token: Token = "7".parse()?;
+    /// assert_eq!(token.to_string(), "7");
+    /// assert!("0".parse::<Token>().is_err());
+    /// # Ok::<(), std::num::ParseIntError>(())
+    /// ```
+    #[inline]
+    fn from_str(text: &str) -> Result<Self, ParseIntError> {
+        text.parse().map(Self)
+    }
+}
+
 /// Identifies the table of a [`Grant`](crate::table::Grant). No other table in this process has the same id.
 ///
 /// # Example
@@ -316,6 +342,31 @@ mod tests {
         let (a, b) = (HolderId::mint(), HolderId::mint());
         assert_ne!(a, b);
         assert!(a.get() >= HolderId::FIRST_MINTED);
+    }
+
+    #[test]
+    fn a_token_is_parsed_from_its_display() {
+        for number in [1, 7, 1 << 63, u64::MAX] {
+            let token = Token::new(number).unwrap();
+            assert_eq!(token.to_string().parse(), Ok(token));
+        }
+    }
+
+    #[test]
+    fn text_that_is_no_token_is_rejected() {
+        use core::num::IntErrorKind::{Empty, InvalidDigit, PosOverflow, Zero};
+
+        let cases = [
+            ("0", Zero),
+            ("", Empty),
+            ("-1", InvalidDigit),
+            (" 7", InvalidDigit),
+            ("Token(7)", InvalidDigit),
+            ("18446744073709551616", PosOverflow),
+        ];
+        for (text, kind) in cases {
+            assert_eq!(text.parse::<Token>().unwrap_err().kind(), &kind, "{text:?}");
+        }
     }
 
     #[test]
