@@ -1,7 +1,7 @@
 # The step `released`: runs the latest release's doc examples, examples and integration tests against today's source.
 # `semver` compares only signatures. `RELEASED_PARTS` selects some of: tests examples docs postgres.
 # shellcheck shell=bash disable=SC2154
-release=5034f302
+release=3476a593
 
 # Released files that cannot compile, as they use hidden items. Today's versions run instead.
 replaced_files=()
@@ -9,7 +9,6 @@ replaced_files=()
 # Released tests that check internals, or a result that was wrong.
 skipped_tests=(
     rolling:: # builds other releases from the Git history
-    waiting::an_end_is_reported_if_the_queue_cannot_be_moved # counts a second clone for its only subscriber
 )
 
 # Prints the doc comments and the pages of the release's crate in a folder, as one module per file.
