@@ -35,7 +35,6 @@ use leasehold::sessions::SessionToken;
 use leasehold::table::{HolderId, LeaseTable};
 use leasehold::{
     Acquire, Holder, Key, KeyedLock, KeyedRwLock, Lease, LeasedMap, Leases, LockedMap, Sessions,
-    Token,
 };
 
 const LIMITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../instructions.limits");
@@ -64,15 +63,18 @@ const OPERATIONS: &[(&str, Run)] = &[
     ("check_by_grant", check_by_grant),
     ("renew_by_grant", renew_by_grant),
     ("grant_release_by_grant", grant_release_by_grant),
+    ("takeover", |times| takeover(times, 1_u64)),
+    ("renew_by_key", |times| renew_by_key(times, 1_u64)),
+    ("grant_release_by_key", |times| grant_release_by_key(times, 1_u64)),
     ("grant_release_str", |times| grant_release_of(times, name(1))),
     ("grant_release_u128", |times| grant_release_of(times, 1_u128)),
     ("grant_release_one_off_str", grant_release_one_off_str),
-    ("grant_release_by_key_str", grant_release_by_key_str),
+    ("grant_release_by_key_str", |times| grant_release_by_key(times, name(1))),
     ("grant_release_reported", grant_release_reported),
     ("refusal_str", refusal_str),
-    ("takeover_str", takeover_str),
+    ("takeover_str", |times| takeover(times, name(1))),
     ("inspect_str", inspect_str),
-    ("renew_by_key_str", renew_by_key_str),
+    ("renew_by_key_str", |times| renew_by_key(times, name(1))),
     ("renew_measured", renew_measured),
     ("sweep_per_expiration", sweep_per_expiration),
     ("lease_check", lease_check),
@@ -342,13 +344,13 @@ fn grant_release_one_off_str(times: u64) {
     });
 }
 
-fn grant_release_by_key_str(times: u64) {
-    let table = LeaseTable::<String>::new();
-    let key = name(1);
+fn grant_release_by_key<K: Key>(times: u64, key: K) {
+    let table = LeaseTable::<K>::new();
     counted(times, || {
         let grant = table.try_acquire(&key, holder(1), TERM).expect("it is free").into_grant();
         table.release_by_key(&key, grant.token()).expect("it is held");
     });
+    assert_eq!(table.stats().releases, times);
 }
 
 /// Counts a grant, its release, and the receipt of the event.
@@ -362,43 +364,47 @@ fn grant_release_reported(times: u64) {
 }
 
 /// Counts a call on a string that is held.
-fn on_held_str(times: u64, mut call: impl FnMut(&LeaseTable<String>, &String, Token)) {
+fn on_held_str(times: u64, mut call: impl FnMut(&LeaseTable<String>, &String)) {
     let table = LeaseTable::<String>::new();
     let key = name(1);
-    let lease = table.try_acquire(&key, holder(1), TERM).expect("a new table");
-    counted(times, || call(&table, &key, lease.token()));
+    let _lease = table.try_acquire(&key, holder(1), TERM).expect("a new table");
+    counted(times, || call(&table, &key));
 }
 
 fn refusal_str(times: u64) {
-    on_held_str(times, |table, key, _| {
+    on_held_str(times, |table, key| {
         assert!(black_box(table.try_acquire(key, holder(2), TERM)).is_err());
     });
 }
 
 fn inspect_str(times: u64) {
-    on_held_str(times, |table, key, _| assert!(black_box(table.inspect(key)).is_some()));
+    on_held_str(times, |table, key| assert!(black_box(table.inspect(key)).is_some()));
 }
 
 /// Moves the deadline each time, as [`renew`] does.
-fn renew_by_key_str(times: u64) {
+fn renew_by_key<K: Key>(times: u64, key: K) {
+    let table = LeaseTable::<K>::new();
+    let token = table.try_acquire(&key, holder(1), TERM).expect("a new table").into_grant().token();
     let mut term = TERM;
-    on_held_str(times, |table, key, token| {
+    counted(times, || {
         term += Duration::from_micros(2);
-        table.renew_by_key(key, token, term).expect("it is held");
+        table.renew_by_key(&key, token, term).expect("it is held");
     });
+    assert_eq!(table.stats().renewals, times);
 }
 
 /// Includes the 40 instructions that advance the clock.
-fn takeover_str(times: u64) {
+fn takeover<K: Key>(times: u64, key: K) {
     let clock = ManualClock::new();
-    let builder = LeaseTable::<String>::builder().clock(clock.clone());
+    let builder = LeaseTable::<K>::builder().clock(clock.clone());
     let table = builder.sweep_by_hand().build().expect("settings that agree");
-    let key = name(1);
     let term = Duration::from_millis(1);
     counted(times, || {
         black_box(table.try_acquire(&key, holder(1), term).expect("it has expired").into_grant());
         clock.advance(2 * term);
     });
+    // Each grant but the first has ended an expired lease.
+    assert_eq!(table.stats().expirations, times - 1);
 }
 
 /// Returns a table with the default policy whose number of shards is the same on every machine.

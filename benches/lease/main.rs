@@ -50,8 +50,11 @@ fn main() {
     session(group(criterion, "session_renew"), Call::Renew);
     session(group(criterion, "session_update"), Call::Touch);
     session(group(criterion, "session_replace"), Call::Replace);
-    table::<u64>(group(criterion, "table"));
-    table::<String>(group(criterion, "table_string"));
+    table::<u64>(group(criterion, "table"), Operation::GrantRelease, 65_536);
+    table::<String>(group(criterion, "table_string"), Operation::GrantRelease, 65_536);
+    table::<u64>(group(criterion, "table_takeover"), Operation::Takeover, 1_024);
+    table::<u64>(group(criterion, "table_renew_by_key"), Operation::RenewByKey, 1_024);
+    table::<u64>(group(criterion, "table_release_by_key"), Operation::GrantReleaseByKey, 1_024);
     held_keys(group(criterion, "held_keys"));
     threads(group(criterion, "threads"));
     criterion.final_summary();
@@ -161,23 +164,27 @@ fn session(mut group: Group<'_>, call: Call) {
     side(&mut group, "moka", || start(sessions::moka(sessions::TTL), call));
 }
 
-/// Grants and releases one of 65,536 recurring keys, for which each side has room.
-fn table<K: BenchKey>(mut group: Group<'_>) {
-    fn grants<K: BenchKey, L: leases::Leases<K>>(group: &mut Group<'_>) {
+/// Runs an operation on one of `count` recurring keys, for which each side has room.
+fn table<K: BenchKey>(mut group: Group<'_>, operation: Operation, count: usize) {
+    fn add<K: BenchKey, L: leases::Leases<K>>(
+        group: &mut Group<'_>,
+        operation: Operation,
+        count: usize,
+    ) {
         side(group, L::NAME, || {
-            let keys = K::first(65_536);
+            let keys = K::first(count);
             let leases = L::filled(&keys);
             move |operations| {
                 let batch = Batch { keys: &keys, threads: 1, seed: fastrand::u64(..), operations };
-                batch.time(&leases, Operation::GrantRelease)
+                batch.time(&leases, operation)
             }
         });
     }
-    grants::<K, LeaseTable<K>>(&mut group);
-    grants::<K, peers::Dashmap<K>>(&mut group);
-    grants::<K, peers::Scc<K>>(&mut group);
-    grants::<K, peers::Papaya<K>>(&mut group);
-    grants::<K, peers::Mutex64<K>>(&mut group);
+    add::<K, LeaseTable<K>>(&mut group, operation, count);
+    add::<K, peers::Dashmap<K>>(&mut group, operation, count);
+    add::<K, peers::Scc<K>>(&mut group, operation, count);
+    add::<K, peers::Papaya<K>>(&mut group, operation, count);
+    add::<K, peers::Mutex64<K>>(&mut group, operation, count);
 }
 
 /// Sweeps the number of held keys, on one thread.

@@ -50,6 +50,19 @@ pub trait Leases<K: Key>: Sync + Sized {
     /// Releases a lease.
     fn release(&self, held: Self::Held<'_>);
 
+    /// Gives up the result of a grant, and releases the lease by its key and token.
+    ///
+    /// The default suits the peers, whose every release looks up the key.
+    #[inline]
+    fn release_by_key(&self, _key: &K, held: Self::Held<'_>) {
+        self.release(held);
+    }
+
+    /// Returns the number of expired leases that it has ended, if it counts them.
+    fn expirations(&self) -> Option<u64> {
+        None
+    }
+
     /// Grants a lease, reads its token, because a lease without a token protects nothing, and releases it. Returns
     /// false if the request was refused.
     #[inline]
@@ -120,6 +133,16 @@ impl<K: Key> Leases<K> for LeaseTable<K> {
     #[inline]
     fn release(&self, held: LeaseGuard<'_, K>) {
         held.release().expect("the term is longer than any run");
+    }
+
+    #[inline]
+    fn release_by_key(&self, key: &K, held: LeaseGuard<'_, K>) {
+        let released = LeaseTable::release_by_key(self, key, held.into_grant().token());
+        released.expect("the term is longer than any run");
+    }
+
+    fn expirations(&self) -> Option<u64> {
+        Some(self.stats().expirations)
     }
 }
 

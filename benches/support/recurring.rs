@@ -17,6 +17,8 @@ const SHORT_TERM: Duration = Duration::from_micros(2);
 pub enum Operation {
     /// Grants and releases a random key. The threads share the keys.
     GrantRelease,
+    /// The same, with a release by key and token.
+    GrantReleaseByKey,
     /// Renews a random lease of this thread, through the result of its grant.
     Renew,
     /// Renews a random lease of this thread, by its key and token.
@@ -28,12 +30,19 @@ pub enum Operation {
 }
 
 impl Operation {
-    pub const ALL: [Self; 5] =
-        [Self::GrantRelease, Self::Renew, Self::RenewByKey, Self::Reject, Self::Takeover];
+    pub const ALL: [Self; 6] = [
+        Self::GrantRelease,
+        Self::GrantReleaseByKey,
+        Self::Renew,
+        Self::RenewByKey,
+        Self::Reject,
+        Self::Takeover,
+    ];
 
     pub fn name(self) -> &'static str {
         match self {
             Self::GrantRelease => "grant_release",
+            Self::GrantReleaseByKey => "grant_release_by_key",
             Self::Renew => "renew",
             Self::RenewByKey => "renew_by_key",
             Self::Reject => "reject",
@@ -57,6 +66,7 @@ impl<K: BenchKey> Batch<'_, K> {
     pub fn time<L: Leases<K>>(&self, leases: &L, operation: Operation) -> Duration {
         match operation {
             Operation::GrantRelease => self.grants(leases),
+            Operation::GrantReleaseByKey => self.grants_by_key(leases),
             Operation::Renew => self.while_held(leases, |held| self.renewals(leases, held)),
             Operation::RenewByKey => {
                 self.while_held(leases, |held| self.renewals_by_key(leases, held))
@@ -75,6 +85,21 @@ impl<K: BenchKey> Batch<'_, K> {
                 // If threads draw the same key, one is rejected. This counts as an operation on every side.
                 let granted = leases.grant_and_release(key.borrow(), holder);
                 assert!(granted || self.threads > 1, "{}: rejected a free key", L::NAME);
+            }
+        })
+    }
+
+    fn grants_by_key<L: Leases<K>>(&self, leases: &L) -> Duration {
+        together(self.threads, self.operations, |thread| {
+            let mut random = Keys::new(0..self.keys.len(), self.seed, thread);
+            let holder = holder(thread);
+            move || {
+                let key = &self.keys[random.draw_index()];
+                match leases.acquire(key, holder, TERM) {
+                    Ok(held) => leases.release_by_key(key, held),
+                    // On one thread, this means that an earlier release has left the key held.
+                    Err(_) => assert!(self.threads > 1, "{}: rejected a free key", L::NAME),
+                }
             }
         })
     }
@@ -110,6 +135,7 @@ impl<K: BenchKey> Batch<'_, K> {
     }
 
     fn takeovers<L: Leases<K>>(&self, leases: &L) -> Duration {
+        let expired_before = leases.expirations();
         let time = together(self.threads, self.operations, |thread| {
             let mut in_turn = self.keys[self.share_of(thread)].iter().cycle();
             let holder = holder(thread);
@@ -124,6 +150,12 @@ impl<K: BenchKey> Batch<'_, K> {
                 }
             }
         });
+        if let (Some(before), Some(after)) = (expired_before, leases.expirations()) {
+            // Only the first grant of each key can have found it released.
+            let grants = self.operations * self.threads as u64;
+            let takeovers = grants.saturating_sub(self.keys.len() as u64);
+            assert!(after - before >= takeovers, "{}: took over too few leases", L::NAME);
+        }
         // Let the last leases expire.
         std::thread::sleep(10 * SHORT_TERM);
         time
