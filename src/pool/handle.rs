@@ -38,6 +38,46 @@ const EXIT_HOLD: Duration = Duration::from_secs(1);
 /// println!("{:?}", next.wait());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Threads
+///
+/// Workers start on demand, outside tokio's context. An idle one spins briefly, and later exits, which drops its thread-locals.
+///
+/// The pool's threads also run wakers, and the destructors of closures and results. Do not block in those: submit slow
+/// cleanup as a closure. A thread that blocks there is replaced after a term, and until then other callers' errors can
+/// be delayed.
+///
+/// A destructor that calls `tokio::spawn` panics there, and **two such panics in one result abort the process**.
+/// To prevent that, let each worker enter the runtime once, and stay in it:
+///
+/// ```
+/// use leasehold::Pool;
+/// use std::{cell::Cell, mem, time::Duration};
+/// use tokio::runtime::Handle;
+///
+/// fn enter_once(runtime: &Handle) {
+///     thread_local!(static HAS_ENTERED: Cell<bool> = const { Cell::new(false) });
+///     if !HAS_ENTERED.replace(true) {
+///         mem::forget(runtime.enter()); // The result may be dropped after the closure has returned.
+///     }
+/// }
+///
+/// #[tokio::main]
+/// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+///     let pool = Pool::new(1, Duration::from_secs(30))?;
+///     let runtime = Handle::current();
+///     pool.run(move |_| enter_once(&runtime)).await?; // Begin each closure with this call.
+///     assert!(pool.run(|_| Handle::try_current().is_ok()).await?);
+///     Ok(())
+/// }
+/// ```
+///
+/// A closure that the pool discards, as at a shutdown, never runs. A helper thread drops it, outside the runtime.
+/// So if a captured value spawns in its destructor, give it a `Handle`, and call `Handle::spawn`.
+///
+/// [`shutdown`](Self::shutdown) also waits for the destructors of the workers' thread-locals, until its grace ends.
+/// On Windows such a destructor holds the loader lock: while it blocks, no thread can start, and `shutdown` can
+/// miss its deadline.
 #[derive(Clone)]
 #[doc(alias("thread pool", "spawn_blocking", "executor", "watchdog"))]
 pub struct Pool {

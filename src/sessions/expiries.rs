@@ -53,7 +53,8 @@ impl<K: Key, V> Expiries<K, V> {
 
     /// Waits for the next expiry, on any executor. Returns `None` at the end of the stream.
     ///
-    /// It does not yield while expiries are queued: see the [manual](crate::docs::sessions#receiving-in-a-task).
+    /// It never yields while expiries are queued. So a burst of them can starve the other tasks of that thread, including
+    /// those that handle heartbeats. On tokio, await `tokio::task::consume_budget()` in the loop.
     ///
     /// # Cancel safety
     ///
