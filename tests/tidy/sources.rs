@@ -84,8 +84,8 @@ pub(crate) fn pages_in(folders: &[&str]) -> Vec<Source> {
     paths.filter(|path| path.ends_with(".md")).map(|path| Source::read(&path)).collect()
 }
 
-/// Returns the pages, and the documents in the root folder.
+/// Returns the pages, the documents in the root folder, and those beside code.
 pub(crate) fn documents() -> impl Iterator<Item = Source> {
     let at_root = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"].map(Source::read);
-    pages().into_iter().chain(at_root)
+    pages().into_iter().chain(at_root).chain(pages_in(&["examples/demos/service"]))
 }

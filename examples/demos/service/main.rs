@@ -1,5 +1,5 @@
 //! A payment service on axum, with idempotency keys, a concurrency limit per tenant, logins that expire, background jobs
-//! and a graceful shutdown. `docs/service.md` explains it.
+//! and a graceful shutdown. `docs/service.md` and the `README.md` beside this file explain it.
 //!
 //! `cargo run -p demos --bin service` runs its checks over loopback. To try it yourself, until Ctrl-C:
 //!

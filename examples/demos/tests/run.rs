@@ -99,7 +99,8 @@ fn the_manual_quotes_the_web_service_exactly() {
         include_str!("../service/receipts.rs"),
         include_str!("../service/server.rs"),
     ];
-    let blocks = Vec::from_iter(include_str!("../../../docs/service.md").split("```rust").skip(1));
+    let pages = [include_str!("../../../docs/service.md"), include_str!("../service/README.md")];
+    let blocks = Vec::from_iter(pages.iter().flat_map(|page| page.split("```rust").skip(1)));
     assert!(blocks.len() > 6, "each section has code");
     for rest in blocks {
         let (code, _) = rest.trim_start_matches(",ignore").split_once("```").unwrap();
