@@ -59,6 +59,8 @@ const HAS_REVISION: &str = "SELECT FROM pg_proc p JOIN pg_namespace n ON n.oid =
 /// It is one idempotent statement that keeps all leases and jobs. It fails, and changes nothing, if the schema is newer
 /// (SQLSTATE `LH002`) or has an unrelated object with a name that it needs.
 ///
+#[doc = include_str!("../docs/upgrading.md")]
+///
 /// # Panics
 ///
 /// Panics unless the name consists of 1 to 63 ASCII letters, digits and `_`.
