@@ -200,7 +200,7 @@
 // The layers, top first. A file imports only from its own folder or a lower layer, which `tests/tidy` checks.
 //
 // Start with the path that users run: `start` in `leases/fast_path/acquire.rs`, explained in
-// `docs/internals/index.md`. The table behind it starts at `table/engine/grant.rs` and `docs/internals/protocol.md`.
+// `docs/internals/index.md`. The table behind it starts at `table/engine/mod.rs`.
 //
 //  11  testing/      a simulated cluster, fault injection, an in-memory backend, a history checker
 //  10  patterns/     leased map, single flight, job queue and runner, election, registry, shards, read leases
