@@ -53,7 +53,7 @@ pub struct Stats {
     pub notices: u64,
     /// Leases that ended because the same holder was granted the resource again.
     pub takeovers: u64,
-    /// Renewals and releases that failed because the lease had ended.
+    /// Renewals and releases that failed because the lease had ended, or because their token was never issued.
     pub stale: u64,
     /// Leases that had expired before their holders released or dropped them: see
     /// [`Leases::overruns`](crate::Leases::overruns). Always 0 for a table.

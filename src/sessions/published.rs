@@ -1,7 +1,9 @@
 //! The expiries that wait for a receiver or a destructor.
 //!
-//! Publishers append whole batches to a lock-free queue. Consumers take the letters one at a time, under a lock of their
-//! own. So a consumer that is preempted delays no thread that ends a session, and a long queue is never copied.
+//! Publishers append whole batches to a queue, under the outbox's lock. Consumers take the letters one at a time, under a
+//! lock of their own. An append never waits for them, so a consumer that is preempted there delays no thread that ends a
+//! session, and a long queue is never copied. But the queue is not lock-free: a consumer can spin behind a publisher that
+//! is preempted in the middle of an append.
 
 use std::time::Instant;
 use std::{mem, vec};

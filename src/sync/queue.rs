@@ -1,4 +1,11 @@
-//! Queues that take no lock. A model has small ones of its own, which order no more than the real ones do.
+//! Queues that take no lock, but are not lock-free: a thread claims a slot with a CAS, and only then fills or empties it.
+//! If it stalls in between, others spin until it continues.
+//!
+//! - In both queues, `pop` waits for a `push` that has claimed the oldest slot.
+//! - In an `ArrayQueue`, a `push` that has come round to a claimed slot waits too, so a full queue waits for its reader.
+//! - In a `SegQueue`, a `push` waits only for another that is appending a block, and never for a reader.
+//!
+//! A model has small queues of its own, which order no more than the real ones do, and never spin.
 
 #[cfg(not(leasehold_loom))]
 pub(crate) use crossbeam_queue::{ArrayQueue, SegQueue};

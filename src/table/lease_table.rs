@@ -77,7 +77,8 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// `holder` already has the lease. To replace its own lease, a holder calls [`reacquire`](Self::reacquire).
     ///
     /// If the current lease has expired, this ends it. If the resource has waiters, the first of them gets it and this
-    /// call fails. The call reads the clock once. It never blocks, except for a short lock if there are waiters.
+    /// call fails. The call never waits for a lease, and is [lock-free](crate::docs::guide#what-is-lock-free) unless it
+    /// finds waiters, wakes the sweeper or reports an end.
     ///
     /// The key may be given in a borrowed form, such as `&str` for `String`. It is cloned if the resource is new.
     ///
@@ -365,11 +366,13 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// Releases a lease as [`release`](Self::release) does, for a caller that has only its key and token.
     ///
     /// Unlike [`revoke`](Self::revoke), this never ends a newer lease on the key. Events and metrics count it as a
-    /// release, and the first waiter is granted the key. The call never blocks, except for a short lock if the lease has
-    /// had waiters or is older than a subscription.
+    /// release, and the first waiter is granted the key. The call takes a short lock if the lease has had waiters or is
+    /// older than a subscription. If it reports the end to a subscription or a listener, it can
+    /// [spin behind a preempted thread](crate::docs::guide#what-is-lock-free). Otherwise it never blocks.
     ///
     /// The token may also come from [`inspect`](Self::inspect) or [`iter`](Self::iter). The holder is not notified, and
-    /// fails its next check. To a holder of a [`Lease`](crate::Lease), the cause is the same as after `revoke`.
+    /// fails its next check. To a holder of a [`Lease`](crate::Lease), the cause is usually `Revoked`. It is `Expired`
+    /// once the key has been evicted, which can happen at once if this was the key's first lease.
     ///
     /// Tokens start over in each table, and are no secrets.
     ///

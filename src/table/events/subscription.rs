@@ -63,8 +63,9 @@ impl Error for SubscribeError {}
 /// [`LeaseTable::subscribe`](crate::table::LeaseTable::subscribe).
 ///
 /// In a thread, call [`recv`](Self::recv). In a task, call [`recv_async`](Self::recv_async) or use it as a [`Stream`].
-/// While the buffer is full, new events are dropped and [counted](Self::lost), so a slow receiver never delays the
-/// table.
+/// While the buffer is full, new events are dropped and [counted](Self::lost), so a slow receiver does not delay the
+/// table. But the buffer is [not lock-free](crate::docs::guide#what-is-lock-free): a receiver that is preempted while it
+/// takes an event from a full buffer can stall the calls that report an end.
 ///
 /// The stream closes when the table is dropped, or is [closed](crate::table::LeaseTable::close) and its last lease has
 /// ended. A subscription does not keep its table alive. Events for one resource arrive in token order, unless two
@@ -157,7 +158,9 @@ impl<K> Subscription<K> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
-    /// Returns the next buffered event, without waiting.
+    /// Returns the next buffered event, without waiting for a lease to end.
+    ///
+    /// If another thread is in the middle of storing that event, this spins until it has finished.
     ///
     /// # Example
     ///
