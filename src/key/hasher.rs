@@ -5,8 +5,9 @@ use core::hash::BuildHasher;
 
 /// The default hasher: fast, and seeded at random for each process and table.
 ///
-/// It does not resist an attacker that can observe the table and choose keys. If your users can, give the builder
-/// another hasher, for instance `std`'s `RandomState`. Even then, what such keys cost is bounded: see
+/// It does not resist an attacker that can choose keys. Some sets of keys collide under most seeds, so the attacker need
+/// not even observe the table. If keys come from clients, give the builder another hasher, for instance `std`'s
+/// `RandomState`. With any hasher, what colliding keys cost is bounded: see
 /// [`Crowded`](crate::table::TryAcquireError::Crowded).
 ///
 /// # Example
