@@ -201,7 +201,7 @@ pub fn apply(bits: u64, step: Step) -> Outcome {
         }
         Step::GrantVacant { deadline } => {
             let granted =
-                word.is_plainly_vacant().then(|| word.granted_unless_dead(deadline)).flatten();
+                word.is_plainly_vacant().then(|| word.granted_if_stamp_left(deadline)).flatten();
             granted.map_or(Outcome::NotGranted, |next| Outcome::To(next.bits()))
         }
         Step::Renew { stamp, now, deadline } => renewed(word.renew(stamp, now, deadline)),

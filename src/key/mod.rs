@@ -138,6 +138,9 @@ impl<K> KeyCell<K> {
     }
 }
 
+/// The wrapper of a key that has none.
+type Bare<K> = K;
+
 /// Expands to whether a type is a string or a common integer in this wrapper.
 macro_rules! is_string_or_integer {
     ($key:ty, $wrapper:ident) => {
@@ -154,8 +157,17 @@ macro_rules! is_string_or_integer {
 /// The optimiser folds this.
 #[inline(always)]
 pub(crate) fn is_standard<K: 'static>() -> bool {
-    type Bare<K> = K;
     is_string_or_integer!(K, Bare) || is_standard_of_lock::<K>()
+}
+
+/// Returns whether looking up a `K` by a `Q` runs no code of the user's. The optimiser folds this.
+///
+/// `Q` matters, as a user can implement `Borrow<Q>` for `String`.
+#[inline]
+pub(crate) fn is_standard_lookup<K: 'static, Q: ?Sized>() -> bool {
+    let borrowed = typeid::of::<Q>();
+    (borrowed == TypeId::of::<K>() || borrowed == TypeId::of::<str>())
+        && is_string_or_integer!(K, Bare)
 }
 
 /// Returns whether the key is a [standard](is_standard) one of a keyed lock. The optimiser folds this.

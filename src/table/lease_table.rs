@@ -311,6 +311,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// assert!(table.inspect("job").unwrap().remaining <= 30 * second);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub fn renew_by_key<Q>(&self, key: &Q, token: Token, term: Duration) -> Result<(), RenewError>
     where
         K: Borrow<Q>,
@@ -401,6 +402,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// assert!(next.check().is_ok());
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub fn release_by_key<Q>(&self, key: &Q, token: Token) -> Result<(), Lost>
     where
         K: Borrow<Q>,

@@ -43,14 +43,14 @@ impl Scene {
 }
 
 #[test]
-fn a_takeover_and_a_failed_renewal_search_once() {
+fn a_request_searches_once_and_a_failed_renewal_twice() {
     let scene = Scene::new();
     let Scene { table, clock, key, .. } = &scene;
     let acquire = || table.try_acquire(key, holder(1), TERM).unwrap().into_grant();
     let token = acquire().token();
     clock.advance(2 * TERM);
     assert_eq!(scene.count(Op::Eq, acquire), 1);
-    assert_eq!(scene.count(Op::Eq, || table.renew_by_key(key, token, TERM).unwrap_err()), 1);
+    assert_eq!(scene.count(Op::Eq, || table.renew_by_key(key, token, TERM).unwrap_err()), 2);
     // This gives the lease the waited bit.
     let _ends = table.subscribe(1).unwrap();
     assert_eq!(scene.count(Op::Eq, || refusal(table.try_acquire(key, holder(2), TERM))), 1);

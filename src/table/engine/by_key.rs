@@ -1,20 +1,25 @@
 //! Finding, renewing and releasing a lease by its key and token, for a holder that has no handle.
+//!
+//! [`peek_by_key`](Engine::peek_by_key) finds the lease for both calls. A peek only renews or releases a valid lease.
+//! Every other case, and so every error, starts again under a pin.
 
 use core::borrow::Borrow;
 use core::hash::BuildHasher;
 
 use crate::clock::Clock;
-use crate::counters::stripes::Counter;
+use crate::counters::stripes::Peek;
 use crate::error::{Lost, RenewError};
 use crate::id::Token;
-use crate::key::Key;
+use crate::key::{Key, is_standard_lookup};
 use crate::sync::pin::Pinned;
 use crate::table::engine::renew::{RenewAttempt, Renewal, RenewalKind};
 use crate::table::engine::state::Engine;
+use crate::table::events::ended::EndCause;
 use crate::table::store::hash::Hash;
 use crate::table::store::page::Page;
+use crate::table::store::slot::{Slot, cold_path};
 use crate::table::store::slot_ref::SlotRef;
-use crate::table::store::word::{Word, identity_incarnation, token_parts};
+use crate::table::store::word::{Word, identity_incarnation, token_bits, token_parts};
 
 /// How an operation finds its slot in a page.
 pub(crate) trait Locate<K>: Copy {
@@ -95,11 +100,43 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         self.shard(hash).replace_page(page, &self.ctx(self.clock.now(), pinned));
     }
 
+    /// Finds the slot with a key and a token in a peek, and calls `act` with it and the page's time. `act` must confirm
+    /// the word (invariant P4). Returns `false` if there was no such slot, or `act` did.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    fn peek_by_key<Q>(
+        &self,
+        (hash, key): (Hash, &Q),
+        token: Token,
+        act: impl FnOnce(SlotRef<'_, K>, u64, &Peek<'_>) -> bool,
+    ) -> bool
+    where
+        K: Borrow<Q>,
+        Q: Eq + ?Sized,
+    {
+        if Slot::<K>::has_integer_key() {
+            let page = self.guess_page(hash);
+            // Read here, the clock overlaps with the cache miss on the page.
+            let now = self.clock.now();
+            let Some(peek) = self.begin_peek(page) else { return false };
+            // SAFETY: the key is an integer.
+            let Some(found) = (unsafe { SlotRef::of_integer(page, hash, key) }) else {
+                return false;
+            };
+            return has_token(found, token) && act(found, page.time(now), &peek);
+        }
+        // Reading the clock before the fence is faster. But a term counts from after a user's `Eq`, which may be slow.
+        let early = is_standard_lookup::<K, Q>().then(|| self.clock.now());
+        let Some(linked) = self.begin_linked_peek(hash) else { return false };
+        let Ok(found) = linked.find_first(hash, key) else { return false };
+        let now = early.unwrap_or_else(|| self.clock.now());
+        has_token(found, token) && act(found, found.page.time(now), linked.peek())
+    }
+
     /// Extends the lease with a key and a token to `ticks` from now.
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn renew_by_key<Q>(
         &self,
-        (hash, key): (Hash, &Q),
+        at: (Hash, &Q),
         token: Token,
         ticks: u64,
     ) -> Result<(), RenewError>
@@ -107,28 +144,17 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         K: Borrow<Q>,
         Q: Eq + ?Sized,
     {
-        if let Some(linked) = self.begin_linked_peek(hash) {
-            let attempt = match linked.find(hash, key) {
-                Some(found) if !found.word.is_frozen() => {
-                    let renewal = Renewal { kind: RenewalKind::Extend, ticks, ahead: 0 };
-                    self.renew_token(&found, token, renewal)
-                }
-                None if !linked.page().insertion().is_frozen() => {
-                    RenewAttempt::Failed(Lost::Gone.into())
-                }
-                // The page may have successors.
-                _ => RenewAttempt::Again,
-            };
-            match attempt {
-                RenewAttempt::Renewed(_) | RenewAttempt::Unchanged => {
-                    linked.peek().count(Counter::Renewal);
-                    return Ok(());
-                }
-                RenewAttempt::Failed(error) => return self.count_renewal(Err(error)),
-                RenewAttempt::Again | RenewAttempt::OutOfRange => {}
-            }
+        let is_renewed = self.peek_by_key(
+            at,
+            token,
+            #[inline(always)]
+            |found, time, peek| self.renew_peeked(found, time, ticks, None, peek),
+        );
+        if is_renewed {
+            return Ok(());
         }
-        self.renew_by_key_pinned((hash, key), token, ticks, RenewalKind::Extend)
+        cold_path();
+        self.renew_by_key_pinned(at, token, ticks, RenewalKind::Extend)
     }
 
     /// Finds the lease with a key and a token under a pin, and renews it for `ticks` from now.
@@ -144,7 +170,10 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let pinned = self.pin();
         let done = loop {
             let Some(found) = self.find_slot(at, &pinned) else { break Err(Lost::Gone.into()) };
-            match self.renew_token(&found, token, renewal) {
+            let Some(stamp) = issued_stamp(&found, token) else { break Err(Lost::Gone.into()) };
+            // The term counts from after the key's `Eq`.
+            let time = found.page.time(self.clock.now());
+            match self.renew_found(&found, stamp, renewal, time) {
                 RenewAttempt::Renewed(_) | RenewAttempt::Unchanged => break Ok(()),
                 RenewAttempt::Failed(error) => break Err(error),
                 RenewAttempt::Again => {}
@@ -154,19 +183,27 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         self.count_renewal(done)
     }
 
-    /// Like [`renew_found`](Self::renew_found), for a token from outside. The word is not frozen.
-    #[inline(always)]
-    fn renew_token(&self, found: &SlotRef<'_, K>, token: Token, renewal: Renewal) -> RenewAttempt {
-        // The term counts from after the key's `Eq`.
-        let time = found.page.time(self.clock.now());
-        match issued_stamp(found, token) {
-            Some(stamp) => self.renew_found(found, stamp, renewal, time),
-            None => RenewAttempt::Failed(Lost::Gone.into()),
-        }
+    /// Releases the lease with a key and a token.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(crate) fn release_by_key<Q>(&self, at: (Hash, &Q), token: Token) -> Result<(), Lost>
+    where
+        K: Borrow<Q>,
+        Q: Eq + ?Sized,
+    {
+        // A reported release needs a pin, so it does not search in a peek first.
+        let is_released = !self.events.emits(EndCause::Released)
+            && self.peek_by_key(
+                at,
+                token,
+                #[inline(always)]
+                |found, time, peek| self.release_valid(found, time, peek),
+            );
+        if is_released { Ok(()) } else { self.release_by_key_pinned(at, token) }
     }
 
-    /// Releases the lease with a key and a token.
-    pub(crate) fn release_by_key(&self, at: impl Locate<K>, token: Token) -> Result<(), Lost> {
+    /// Finds the lease with a key and a token under a pin, and releases it.
+    #[inline(never)]
+    fn release_by_key_pinned(&self, at: impl Locate<K>, token: Token) -> Result<(), Lost> {
         let pinned = self.pin();
         let done = loop {
             let Some(found) = self.find_slot(at, &pinned) else { break Err(Lost::Gone) };
@@ -179,6 +216,13 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         };
         self.count_release(done)
     }
+}
+
+/// Returns whether the latest grant of a peeked slot has this token.
+#[inline(always)]
+fn has_token<K>(found: SlotRef<'_, K>, token: Token) -> bool {
+    // The search may have loaded the identity before the word, so this loads it again (invariant P4).
+    token_bits(identity_incarnation(found.slot.identity()), found.word.stamp()) == token.get()
 }
 
 /// Returns the stamp of a token, or `None` if this slot has never issued that token.

@@ -1,18 +1,17 @@
 //! The first attempt of a request made through `Leases`.
 //!
-//! It decides as [`Engine::acquire`] does, for a caller behind a dynamic call: the term is in ticks already, and a
-//! request that will queue anyway does not pay for the details of a rejection.
+//! It shares [`Engine::decide`] with [`Engine::acquire`], but has no loop, and does not count a rejection: a request that is
+//! not granted here continues on the general path, which may queue it.
 
 use core::hash::BuildHasher;
 
 use crate::clock::Clock;
-use crate::counters::stripes::Peek;
 use crate::id::HolderId;
 use crate::key::Key;
+use crate::table::engine::grant::Decision;
 use crate::table::engine::state::Engine;
 use crate::table::store::handle::Handle;
 use crate::table::store::hash::Hash;
-use crate::table::store::page::Page;
 use crate::table::store::slot::Slot;
 use crate::table::store::slot_ref::SlotRef;
 use crate::table::waiting::waiters::Request;
@@ -48,41 +47,23 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             let request = Request { holder, ticks, now: *read_at.insert(self.clock.now()) };
             if let Some(peek) = self.begin_peek(page) {
                 // SAFETY: the key is an integer.
-                let Some((index, slot, word)) = (unsafe { page.search_integer(hash, key) }) else {
-                    return self.first_try_new(page, hash, key, request, peek, keep);
-                };
-                let found = SlotRef { page, slot, index, word };
-                match self.try_grant(found, hash, request, self.stripes.tally_of(&peek)) {
-                    Some(lease) => {
-                        drop(peek);
-                        return keep(lease);
+                let granted = match unsafe { SlotRef::of_integer(page, hash, key) } {
+                    Some(found) => {
+                        match self.decide(found, hash, request, self.stripes.tally_of(&peek)) {
+                            Decision::Granted(lease) => Some(lease),
+                            _ if is_busy(found, request.now) => return FirstTry::Busy,
+                            _ => None,
+                        }
                     }
-                    None if is_busy(found, request.now) => return FirstTry::Busy,
-                    None => {}
+                    None => self.grant_new::<K>(page, hash, key, request, &peek),
+                };
+                drop(peek);
+                if let Some(lease) = granted {
+                    return keep(lease);
                 }
             }
         }
         self.first_try_pinned(hash, key, (holder, ticks), read_at, keep)
-    }
-
-    /// Goes on from a peek that has missed the key.
-    #[inline(never)]
-    fn first_try_new(
-        &self,
-        page: &Page<K>,
-        hash: Hash,
-        key: &K,
-        request: Request,
-        peek: Peek<'_>,
-        keep: impl FnOnce(Handle) -> FirstTry,
-    ) -> FirstTry {
-        let granted = self.grant_new::<K>(page, hash, key, request, &peek);
-        drop(peek);
-        let Request { holder, ticks, now } = request;
-        match granted {
-            Some(lease) => keep(lease),
-            None => self.first_try_pinned(hash, key, (holder, ticks), Some(now), keep),
-        }
     }
 
     /// Continues under a pin, if a peek has not decided, or the key is not a 64-bit integer.
@@ -100,11 +81,10 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let Some((found, now)) = self.find_or_insert_once(start, hash, key, now, &pinned) else {
             return FirstTry::Skipped;
         };
-        let request = Request { holder, ticks, now };
-        match self.try_grant(found, hash, request, self.stripes.tally()) {
-            Some(lease) => keep(lease),
-            None if is_busy(found, now) => FirstTry::Busy,
-            None => FirstTry::Skipped,
+        match self.decide(found, hash, Request { holder, ticks, now }, self.stripes.tally()) {
+            Decision::Granted(lease) => keep(lease),
+            _ if is_busy(found, now) => FirstTry::Busy,
+            _ => FirstTry::Skipped,
         }
     }
 

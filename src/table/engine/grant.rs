@@ -1,11 +1,11 @@
-//! Granting one slot, or refusing it.
+//! Granting one slot, or rejecting the request.
 //!
-//! There are three cases:
+//! Two functions decide about a slot:
 //!
-//! - *Vacant*: [`try_grant`](Engine::try_grant) grants it with one CAS, during a peek or under a pin.
-//! - *Held*: [`refuse_peeked`](Engine::refuse_peeked) stores nothing.
-//! - *Everything else*, in a protected page: [`grant`](Engine::grant) carries out what [`Word::acquire`] decides. It
-//!   takes over an expired lease, hands the resource to the first waiter, or sends the caller to another slot.
+//! - [`decide`](Engine::decide) needs only a peek. It grants a vacant slot, rejects a request for a valid lease, or takes
+//!   over an expired one. It runs no code of the key and takes no lock, so it leaves other cases undecided.
+//! - [`attempt`](Engine::attempt) needs a pin, and handles every case. It also reports the lease that it ends, hands the
+//!   resource to the first waiter, or sends the caller to another slot.
 //!
 //! The steps are those of the section "Grant" in `docs/internals/protocol.md`.
 
@@ -32,6 +32,15 @@ use crate::table::store::slot_ref::{SlotPtr, SlotRef};
 use crate::table::store::word::{AcquireStep, Cause, DEADLINE_MAX, Word, past};
 use crate::table::waiting::waiters::Request;
 
+/// What [`Engine::decide`] has done with a slot.
+pub(super) enum Decision {
+    Granted(Handle),
+    /// The resource is held. This was not counted, as the caller may wait.
+    Rejected(Rejection),
+    /// The slot is unchanged, and only [`Engine::attempt`] can decide.
+    Undecided,
+}
+
 /// How an attempt to grant a resource ended.
 pub(crate) enum Attempt {
     Granted(Handle),
@@ -41,8 +50,8 @@ pub(crate) enum Attempt {
     Again,
 }
 
-/// The lease because of which a request was refused.
-pub(crate) struct Refusal {
+/// The lease because of which a request was rejected.
+pub(super) struct Rejection {
     holder: Option<HolderId>,
     token: Token,
     /// After this time another request can succeed.
@@ -70,71 +79,94 @@ impl<K: Key> Drop for PendingReport<'_, K> {
 // ---- the fast paths --------------------------------------------------------------------------------
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
-    /// Grants a slot with one CAS. Returns `None` if it is not [grantable](Slot::is_grantable), or has changed.
+    /// Grants a vacant slot, rejects a request for a valid lease, or takes over an expired one.
     ///
-    /// 1. The caller has begun a peek or pinned the page, and then loaded the word.
-    /// 2. CAS the word. If that succeeds, the page was in use, and what was read of it belongs to the word: no word's
-    ///    value comes back, and the time of a draft is beyond every tick.
-    /// 3. Store the holder. The hazard pointer keeps the page from another life until this is done.
+    /// The caller has begun a peek or pinned the page, and then loaded the word. All that is read here counts only once
+    /// a CAS or a second load has confirmed that word (invariant P4).
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(super) fn try_grant(
+    pub(super) fn decide(
         &self,
         found: SlotRef<'_, K>,
         hash: Hash,
         request: Request,
         tally: Tally<'_>,
-    ) -> Option<Handle> {
-        if !found.slot.is_grantable(found.word) {
-            return None;
-        }
-        let won = self.grant_vacant(found, request)?;
-        tally.add(Counter::Grant, 1);
-        Some(self.finish_grant(found, hash, won, request))
-    }
-
-    /// Refuses a slot that was found without a pin, if there is a lease in it. Returns `None` if that is not certain.
-    ///
-    /// The holder and the deadline are read between two looks at the word. If it is the same, they belong to it
-    /// (invariant P4).
-    #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(crate) fn refuse_peeked(&self, found: SlotRef<'_, K>, request: Request) -> Option<Refusal> {
+    ) -> Decision {
         let SlotRef { page, slot, word, .. } = found;
-        if !word.is_plainly_leased() {
-            return None;
+        // 1. Read the page's time. A draft has none (invariant P7).
+        let Some(since) = page.time_ahead(request.now) else { return Decision::Undecided };
+
+        // 2. Check what is in the way. After a release, which is the common case, nothing is.
+        if !word.is_plainly_released() {
+            // If the last winner has yet to store its id, the slot must be buried instead of granted (invariant P8).
+            let Some(holder) = slot.recorded_holder(word.stamp()) else {
+                return Decision::Undecided;
+            };
+            if word.is_plainly_leased() {
+                if since <= word.tick() {
+                    // The lease has not expired. A rejection stores nothing, so a second load confirms it.
+                    let token = slot::token(slot.identity(), word.stamp());
+                    let ticks = past(word.tick()) - since;
+                    if !slot.is_still(word) {
+                        return Decision::Undecided;
+                    }
+                    return Decision::Rejected(Rejection { holder, token, ticks });
+                }
+                // This is a takeover. Reporting the expiry would clone the key, which needs a pin. The flag is loaded
+                // after the word, so a subscription that it misses sets the waited bit, and the CAS fails.
+                if self.events.emits(EndCause::Expired) {
+                    return Decision::Undecided;
+                }
+            } else if !word.is_plainly_vacant() {
+                // The word is frozen or waited, or the slot is not published yet.
+                return Decision::Undecided;
+            }
         }
-        let holder = slot.recorded_holder(word.stamp())?;
-        let token = slot::token(slot.identity(), word.stamp());
-        let ticks = page.ticks_until(past(word.tick()), request.now)?;
-        slot.is_still(word).then_some(Refusal { holder, token, ticks })
+
+        // 3. CAS the word to the new lease.
+        let Some(won) = self.win_slot(found, since, request.ticks) else {
+            return Decision::Undecided;
+        };
+
+        // 4. Count the grant, and store the holder. The hazard pointer keeps the page in this life until then.
+        tally.add(Counter::Grant, 1);
+        if word.is_leased() {
+            tally.add(Counter::Expiration, 1);
+            self.stripes.measure(Measure::ExpirationDelay, || since - word.tick());
+        }
+        Decision::Granted(self.finish_grant(found, hash, won, request))
     }
 
-    /// Counts a refusal and makes the error. Inlined, so that the error is made where it is returned.
-    #[inline(always)]
-    pub(crate) fn refused(
+    /// Makes one CAS from a slot's word to a lease that begins at `since`, and schedules its expiry. Returns `None` if
+    /// the word has changed or has the last stamp, or if the page is too old for the deadline.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(crate) fn win_slot(
         &self,
-        Refusal { holder, token, ticks }: Refusal,
+        found: SlotRef<'_, K>,
+        since: u64,
+        ticks: u64,
+    ) -> Option<NewGrant> {
+        let SlotRef { page, slot, word, .. } = found;
+        // Both are below 2^63.
+        let deadline = since + ticks;
+        if !page.try_raise_top(deadline) {
+            return None;
+        }
+        let granted = word.granted_if_stamp_left(deadline)?;
+        slot.transition(word, granted).ok()?;
+        self.schedule_expiration(page, deadline);
+        Some(NewGrant { granted, since })
+    }
+
+    /// Counts a rejection and makes its error. Inlined, so that the error is made where it is returned.
+    #[inline(always)]
+    pub(super) fn reject(
+        &self,
+        Rejection { holder, token, ticks }: Rejection,
         peek: &Peek<'_>,
     ) -> TryAcquireError {
         peek.count(Counter::Refusal);
         let retry_after = self.rate.duration_ceil(ticks);
         TryAcquireError::Held(Held { holder, token, retry_after, waiters: 0 })
-    }
-
-    /// Exchanges the word of a grantable slot for a lease, in one attempt. Returns `None` if the slot has changed, is
-    /// dead, or its page is a draft or too old for the deadline.
-    #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(crate) fn grant_vacant(&self, found: SlotRef<'_, K>, request: Request) -> Option<NewGrant> {
-        let SlotRef { page, slot, word, .. } = found;
-        let since = page.time_ahead(request.now)?;
-        // Both are below 2^63.
-        let deadline = since + request.ticks;
-        if !page.try_raise_top(deadline) {
-            return None;
-        }
-        let granted = word.granted_unless_dead(deadline)?;
-        slot.transition(word, granted).ok()?;
-        self.schedule_expiration(page, deadline);
-        Some(NewGrant { granted, since })
     }
 
     /// Finishes a grant whose exchange succeeded: stores the holder, and makes the handle.
@@ -221,21 +253,10 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 // ---- under a pin -------------------------------------------------------------------------------------
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
-    /// Grants or refuses the slot that was found. Returns `None` if the caller must search again.
-    #[inline(always)]
-    pub(crate) fn grant(
-        &self,
-        found: &SlotRef<'_, K>,
-        hash: Hash,
-        request: Request,
-        pinned: &Pinned,
-    ) -> Option<Result<Handle, TryAcquireError>> {
-        self.answer(self.attempt(found, hash, request, pinned), found, hash, request.now)
-    }
-
-    /// Makes the answer to a request that does not wait. Returns `None` if the caller must search again.
+    /// Turns an attempt into the result of a request that does not wait, and counts a rejection. Returns `None` if the
+    /// caller must search again.
     #[inline]
-    pub(crate) fn answer(
+    pub(crate) fn result_of_attempt(
         &self,
         attempt: Attempt,
         found: &SlotRef<'_, K>,

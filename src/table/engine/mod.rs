@@ -12,13 +12,15 @@
 //! The calls below start with a peek, and pin only if they find something unusual. Rarer ones, such as `revoke`, always pin.
 //! `inspect` takes the steps of a linked peek with a pin's hazard pointer. `docs/internals/protocol.md` has the proofs.
 //!
-//! # A grant
+//! # A grant, a rejection or a takeover
 //!
 //! 1. `acquire` in [`acquire`] hashes the key and finds the slot of a 64-bit integer in a peek. `acquire_linked` finds any other.
-//! 2. `try_grant` in [`grant`] takes a vacant slot. `grant_vacant` makes the CAS and schedules the expiry, and `finish_grant`
-//!    stores the holder and returns the handle.
-//! 3. Otherwise `refuse_peeked` rejects the request, or `attempt` takes over an expired lease. A new key is first
-//!    [inserted](insert); `grant_new` in [`new_key`] inserts an integer together with its lease.
+//! 2. `decide` in [`grant`] checks the slot's word. If it has a valid lease, the request is rejected.
+//! 3. If the slot is vacant or its lease has expired, `win_slot` makes the CAS to the new lease, and schedules its expiry. So a
+//!    takeover is a grant that starts from another word. `finish_grant` stores the holder and returns the handle.
+//! 4. If the lease has waiters, its expiry is reported, or the page is being replaced, `acquire_in` repeats `attempt` under a pin.
+//!
+//! A new key is first [inserted](insert), under a pin. `grant_new` in [`new_key`] inserts an integer together with its lease.
 //!
 //! # A renewal
 //!
@@ -33,11 +35,17 @@
 //! 3. If the lease has waiters or its end is reported, `release_found` ends it under a pin. It then
 //!    [hands the key over](hand_over), and emits the [event](report).
 //!
+//! # A call by key and token
+//!
+//! 1. `peek_by_key` in [`by_key`] finds the key's slot as a request does, and checks that its latest grant has the token.
+//! 2. `renew_peeked` or `release_valid` makes the CAS.
+//! 3. Otherwise the call searches again under a pin, and `renew_found` or `release_found` decides, as for a handle.
+//!
 //! # An expiry
 //!
 //! A lease expires when the clock passes the deadline in its word, without any store. The first thread to find that ends it:
 //!
-//! - The next request for the key takes it over, in `attempt`.
+//! - The next request for the key takes it over, as above.
 //! - The sweeper, if the table has one, takes the page from the timer wheel in [`sweep`]. `scan` in [`visit`] then ends each
 //!   expired lease of that page with a CAS, and schedules the page again.
 //! - A page [replacement](replace) may leave it behind. A lease with waiters is [handed over](hand_over) instead.
@@ -53,8 +61,8 @@
 //! 4. [`insert`]: finding the slot of a key, and making one
 //! 5. [`state`], [`linked`]: the parts of a table, which all its handles share; peeks and pins
 //! 6. [`hand_over`]: ending a lease in favour of the next waiter
-//! 7. [`grant`], [`new_key`]: granting one slot, or refusing it; inserting a key with its first lease
-//! 8. [`acquire`]: acquiring by key, and by a resource that was looked up
+//! 7. [`grant`], [`new_key`]: granting one slot, or rejecting the request; inserting a key with its first lease
+//! 8. [`evict`], [`find`], [`acquire`]: making room in a full table; finding or inserting a requested key; the requests
 //! 9. [`reacquire`]: granting a resource to the holder that has it already
 //! 10. [`hold`], [`renew`], [`release`], [`by_grant`]: what a holder does with its lease: check, renew, release
 //! 11. [`inspect`]: what other holders can do with a lease: inspect it, and revoke it
@@ -69,6 +77,8 @@ pub(crate) mod acquire;
 pub(crate) mod bound;
 pub(crate) mod by_grant;
 pub(crate) mod by_key;
+pub(crate) mod evict;
+pub(crate) mod find;
 pub(crate) mod first_try;
 pub(crate) mod grant;
 pub(crate) mod hand_over;

@@ -51,7 +51,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 }
                 attempt => attempt,
             };
-            if let Some(done) = self.answer(attempt, &found, hash, request.now) {
+            if let Some(done) = self.result_of_attempt(attempt, &found, hash, request.now) {
                 return done;
             }
         }

@@ -6,7 +6,7 @@
 use core::hash::BuildHasher;
 
 use crate::clock::Clock;
-use crate::counters::stripes::Counter;
+use crate::counters::stripes::{Counter, Peek};
 use crate::error::Lost;
 use crate::key::Key;
 use crate::sync::pin::Pinned;
@@ -67,14 +67,37 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         // Relaxed: it only says how recently the resource was used; `Handle::word` has acquired it.
         let since = handle.since.load(Ordering::Relaxed);
         let released = word.released(since);
-        // If another thread updates the handle meanwhile, the slot and the word may be of two pages. A copy of the
-        // lease in a draft could then have this very word, and must not be changed: `is_of_life` rejects drafts
-        // (invariants P4 and P7).
+        // The slot still has the handle's word, so the lease has no waiters, and its page is not frozen.
         let is_released = slot.word() == word
+            // The word is not that of another key, in a later life of the page.
             && handle.is_in(slot)
+            // The page is no draft (invariants P4 and P7). If another thread updates the handle meanwhile, the slot and
+            // the word may be of two pages, and a copy of the lease in a draft could have this very word.
             && page.is_of_life(since)
             && is_unreported_and_in_term(released, word)
+            // The CAS confirms all of the above.
             && slot.transition(word, released).is_ok();
+        if is_released {
+            peek.count(Counter::Release);
+        }
+        is_released
+    }
+
+    /// Releases a lease that a peek has found without a handle, at the page's `time`, and counts that. Returns `false`
+    /// if a slow path must decide.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(super) fn release_valid(&self, found: SlotRef<'_, K>, time: u64, peek: &Peek<'_>) -> bool {
+        let SlotRef { slot, word, .. } = found;
+        // The lease is valid and not frozen. The time of a draft is after every deadline (invariant P7).
+        let is_released = word.is_held_at(time)
+            // A waited lease ends under the lock of the queues (invariant P14).
+            && !word.is_waited()
+            // A released word tells the next winner that this one has stored its id (invariant P8).
+            && slot.is_holder_recorded(word)
+            // A report clones the key, which needs a pin. A subscription that this load misses sets the waited bit.
+            && !self.events.emits(EndCause::Released)
+            // The CAS confirms all of the above.
+            && slot.transition(word, word.released(time)).is_ok();
         if is_released {
             peek.count(Counter::Release);
         }

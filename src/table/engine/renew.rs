@@ -3,8 +3,8 @@
 //! [`Word::renew`] decides every renewal, and one of two functions carries that out. Their callers differ only in how
 //! they find the slot: by a [handle](super::hold), a [grant](super::by_grant) or a [key](super::by_key).
 //!
-//! - [`renew_peeked`](Engine::renew_peeked) extends a valid lease during a plain peek.
-//! - [`renew_found`](Engine::renew_found) handles every case, in a page that a pin or a linked peek protects.
+//! - [`renew_peeked`](Engine::renew_peeked) extends a valid lease during a peek.
+//! - [`renew_found`](Engine::renew_found) handles every case, under a pin.
 
 use core::hash::BuildHasher;
 use core::time::Duration;

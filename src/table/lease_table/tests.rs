@@ -314,7 +314,7 @@ fn a_copy_does_not_have_the_age_of_an_earlier_lease() {
     let ctx = engine.ctx(clock.now(), &pinned);
     let found = shard.find(hash, &1_u64, &ctx).unwrap();
     let request = Request { holder: me, ticks: 1000, now: clock.now() };
-    let won = engine.grant_vacant(found, request).unwrap();
+    let won = engine.win_slot(found, found.page.time(request.now), request.ticks).unwrap();
     shard.replace_page(found.page, &ctx);
     let _handle = engine.finish_grant(found, hash, won, request);
     let info = table.inspect(&1).unwrap();
@@ -331,7 +331,7 @@ fn a_release_by_key_that_overtakes_the_winner_moves_the_key_to_another_slot() {
     let now = engine.clock.now();
     let found = engine.find_or_insert(hash, &1_u64, &engine.ctx(now, &pinned)).unwrap();
     let request = Request { holder: HolderId::mint(), ticks: 1000, now };
-    let won = engine.grant_vacant(found, request).unwrap();
+    let won = engine.win_slot(found, found.page.time(request.now), request.ticks).unwrap();
 
     let seen = table.inspect(&1).unwrap();
     assert_eq!(seen.holder, None);

@@ -1,5 +1,6 @@
 //! Pointers to a slot: a plain one, an atomic one, one with the word that was found there, and a resource's cached one.
 
+use core::borrow::Borrow;
 use core::ptr::NonNull;
 
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
@@ -111,6 +112,22 @@ impl<'a, K> SlotRef<'a, K> {
     #[inline]
     pub(crate) fn new(page: &'a Page<K>, index: usize, word: Word) -> Self {
         Self { page, slot: page.slot(index), index, word }
+    }
+
+    /// Returns the slot of a 64-bit integer during a peek, as [`Page::search_integer`] finds it.
+    ///
+    /// # Safety
+    ///
+    /// [`Slot::has_integer_key`] returns `true`.
+    #[inline(always)]
+    pub(crate) unsafe fn of_integer<Q>(page: &'a Page<K>, hash: Hash, key: &Q) -> Option<Self>
+    where
+        K: Borrow<Q> + 'static,
+        Q: Eq + ?Sized,
+    {
+        // SAFETY: by the contract.
+        let (index, slot, word) = unsafe { page.search_integer(hash, key) }?;
+        Some(Self { page, slot, index, word })
     }
 }
 

@@ -20,8 +20,8 @@
 //! [`renew`](Word::renew) choose the transition: their result says what the caller must do next. The caller exchanges
 //! the word by `Slot::transition`; if another thread was first, it decides again by the word that it found.
 //!
-//! The common grant skips `acquire`. Its word is [plainly vacant](Word::is_plainly_vacant), which leaves only
-//! [`granted_unless_dead`](Word::granted_unless_dead).
+//! A peek skips `acquire`. It only grants words that are neither frozen nor waited, which leaves
+//! [`granted_if_stamp_left`](Word::granted_if_stamp_left).
 
 pub(crate) mod session;
 
@@ -331,11 +331,11 @@ impl Word {
         self.with_state(State::Vacant)
     }
 
-    /// Grants a plainly vacant slot until `deadline` (`Vacant → Held`). Returns `None` if the slot is dead. Most grants
-    /// go this way.
+    /// Grants a plainly vacant slot, or takes over a plain lease, until `deadline` (`→ Held`). Returns `None` if the word
+    /// has the last stamp. Most grants go this way.
     #[inline(always)]
-    pub(crate) fn granted_unless_dead(self, deadline: u64) -> Option<Self> {
-        debug_assert!(self.is_plainly_vacant());
+    pub(crate) fn granted_if_stamp_left(self, deadline: u64) -> Option<Self> {
+        debug_assert!(self.is_plainly_vacant() || self.is_plainly_leased());
         (self.stamp() != STAMP_MAX).then(|| self.granted(deadline))
     }
 

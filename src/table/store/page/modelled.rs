@@ -31,7 +31,7 @@ pub enum Part {
 pub enum Look {
     /// As `Engine::check_fast`.
     Check,
-    /// As `Engine::refuse_peeked`.
+    /// As a rejection in `Engine::decide`.
     Refuse,
     /// As `Engine::find_in_place`.
     Find,
@@ -123,7 +123,7 @@ impl PageModel {
             }
         }
         let vacant = slot.word();
-        let granted = vacant.granted_unless_dead(now + TERM).expect("it has stamps left");
+        let granted = vacant.granted_if_stamp_left(now + TERM).expect("it has stamps left");
         page.raise_top(now + TERM);
         slot.transition(vacant, granted).expect("no other thread grants");
         let is_here = slot.record_holder(granted.stamp(), holder(life));

@@ -238,7 +238,7 @@ fn a_check_does_not_change_what_its_holder_may_take_over() {
     }
 }
 
-/// `granted_unless_dead` is a fast path of `acquire`, and gives the same result.
+/// `granted_if_stamp_left` is a fast path of `acquire`, and gives the same result.
 #[test]
 fn granting_a_vacant_slot_agrees_with_acquiring() {
     for word in words() {
@@ -249,7 +249,7 @@ fn granting_a_vacant_slot_agrees_with_acquiring() {
                 (word.is_released(), word.is_plainly_released()),
                 (released, plain && released)
             );
-            let granted = plain.then(|| word.granted_unless_dead(deadline)).flatten();
+            let granted = plain.then(|| word.granted_if_stamp_left(deadline)).flatten();
             let vacant = word.state() == State::Vacant;
             let expected = match word.acquire(deadline - 1, deadline, true) {
                 AcquireStep::Grant { next, ended: None } if vacant => Some(next),

@@ -1,0 +1,103 @@
+//! Finding the slot of a requested key under a pin, and inserting the key if it has none.
+
+use core::borrow::Borrow;
+use core::hash::BuildHasher;
+
+use crate::clock::Clock;
+use crate::error::ResourceError;
+use crate::key::Key;
+use crate::key::into_key::IntoKey;
+use crate::sync::atomic::AtomicU64;
+use crate::sync::pin::Pinned;
+use crate::table::engine::insert::{NewKey, NoSlot, SearchStart};
+use crate::table::engine::shard::Ctx;
+use crate::table::engine::state::Engine;
+use crate::table::store::cloning::cloning;
+use crate::table::store::hash::Hash;
+use crate::table::store::page::Page;
+use crate::table::store::slot_ref::{AtomicSlotPtr, CachedSlot, SlotPtr, SlotRef};
+
+impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
+    /// Pins the page of a hash, and takes step 1 of an insertion there.
+    #[inline(always)]
+    pub(super) fn start_search<'g>(
+        &self,
+        hash: Hash,
+        pinned: &'g Pinned,
+    ) -> (&'g Page<K>, SearchStart) {
+        let page = self.page(hash, pinned);
+        (page, SearchStart { seen: page.insertion(), first: hash.home() })
+    }
+
+    /// Finds a key in its protected page, or inserts it where the search ended. Returns `None` if anything interferes.
+    ///
+    /// Also returns the time from which the term counts, which is after the key was compared and cloned. That takes no
+    /// time for standard keys, so their callers have read the clock already.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(super) fn find_or_insert_once<'g, Q>(
+        &'g self,
+        (page, SearchStart { seen, first }): (&'g Page<K>, SearchStart),
+        hash: Hash,
+        key: &Q,
+        now: Option<u64>,
+        pinned: &'g Pinned,
+    ) -> Option<(SlotRef<'g, K>, u64)>
+    where
+        K: Borrow<Q>,
+        Q: std::hash::Hash + Eq + ?Sized,
+        for<'k> &'k Q: IntoKey<K>,
+    {
+        let now = || now.unwrap_or_else(|| self.clock.now());
+        let shard = self.shard(hash);
+        let miss = match page.search_to_insert(hash, first, key, pinned) {
+            Ok((index, word)) => return Some((SlotRef::new(page, index, word), now())),
+            Err(miss) => miss,
+        };
+        if self.has_churned(seen) {
+            shard.make_room(page, &self.ctx(self.clock.now(), pinned));
+            return None;
+        }
+        let free = miss.free.filter(|_| !seen.is_frozen() && !miss.is_worn)?;
+        let reserved = self.capacity.reserve()?;
+        let new = NewKey { page, free, hash, key: cloning(|| key.into_key()), reserved };
+        let now = now();
+        Some((shard.try_insert(seen, new, key, &self.ctx(now, pinned))?, now))
+    }
+
+    /// Returns the slot of a key, and makes one if it has none. If the table is full, evicts idle resources first.
+    #[inline]
+    pub(crate) fn find_or_insert<'g, Q>(
+        &self,
+        hash: Hash,
+        key: &Q,
+        ctx: &Ctx<'g, K, S>,
+    ) -> Result<SlotRef<'g, K>, ResourceError>
+    where
+        K: Borrow<Q>,
+        Q: std::hash::Hash + Eq + ?Sized,
+        for<'k> &'k Q: IntoKey<K>,
+    {
+        loop {
+            match self.shard(hash).find_or_insert(hash, key, ctx) {
+                Ok(found) => return Ok(found),
+                Err(NoSlot::Crowded) => return Err(ResourceError::Crowded),
+                Err(NoSlot::Exhausted) => return Err(ResourceError::Exhausted),
+                Err(NoSlot::Full) if self.evict_idle(hash, ctx) => {}
+                Err(NoSlot::Full) => {
+                    return Err(ResourceError::Full { max_capacity: self.max_capacity });
+                }
+            }
+        }
+    }
+
+    /// Looks up a resource, and makes a slot for it if it has none.
+    pub(crate) fn look_up(&self, key: &K) -> Result<CachedSlot<K>, ResourceError> {
+        let hash = Hash::of(&self.hasher, key);
+        let pinned = self.pin();
+        let ctx = self.ctx(self.clock.now(), &pinned);
+        let found = self.find_or_insert(hash, key, &ctx)?;
+        let identity = AtomicU64::new(found.slot.identity());
+        let at = AtomicSlotPtr::new(SlotPtr::new(found.page, found.index));
+        Ok(CachedSlot { hash, at, identity })
+    }
+}
