@@ -101,7 +101,7 @@ fn inv_38_a_panic_at_any_call_of_a_keys_code_does_no_harm() {
 fn inv_38_a_replacement_that_panics_each_time_is_tried_again() {
     let census = Census::new();
     let clock = ManualClock::new();
-    let table = build(&clock, |setup| setup.shards(1));
+    let table = build(&clock, |setup| setup.small());
     let hold = |id| table.try_acquire_owned(&Odd::new(id, &census), holder(1), HOUR);
     let leases: Vec<Owned> = (0..SLOTS).map(|id| hold(id).unwrap()).collect();
     census.plan(|op, id| {
@@ -179,7 +179,7 @@ fn a_clone_may_acquire_if_it_is_not_within_another() {
 #[test]
 fn a_clone_that_always_acquires_panics() {
     let census = Census::new();
-    let table = build(&ManualClock::new(), |setup| setup.shards(1));
+    let table = build(&ManualClock::new(), |setup| setup.small());
     let key = Arc::new(Odd::new(0, &census));
     let hold = |id| table.try_acquire_owned(&Odd::new(id, &census), holder(2), HOUR);
     drop(table.try_acquire(&*key, holder(1), TERM).unwrap());
@@ -348,7 +348,7 @@ fn go_on(table: &Table<Odd>, clock: &ManualClock, census: &Arc<Census>) {
 fn suspended_on_key_0(op: Op, fill: u64, id: fn(u64) -> bool) {
     let census = Census::new();
     let clock = ManualClock::new();
-    let table = build(&clock, |setup| setup.shards(1));
+    let table = build(&clock, |setup| setup.small());
     for id in 0..fill {
         let key = Odd::new(id, &census);
         table.try_acquire(&key, holder(9), TERM).unwrap().release().unwrap();

@@ -192,7 +192,7 @@ fn a_small_table_needs_memory_for_one_page_more() {
 fn replacements_that_panic_give_their_pages_back() {
     own_process!();
     let census = Census::new();
-    let table: Table<Odd> = build(&ManualClock::new(), |setup| setup.shards(1));
+    let table: Table<Odd> = build(&ManualClock::new(), |setup| setup.small());
     let hold =
         |id| table.try_acquire(&Odd::new(id, &census), holder(1), HOUR).map(std::mem::forget);
     (0..SLOTS).for_each(|id| hold(id).unwrap());

@@ -397,7 +397,9 @@ fn inv_24_where_the_clock_starts_makes_no_difference() {
 #[test]
 fn leases_that_end_in_one_sweep_are_reported_in_the_order_of_their_deadlines() {
     let clock = ManualClock::new();
-    let (table, mut ends) = table_with_ends(&clock, 1);
+    // A small table fills its first page.
+    let table = build_fixed(&clock, |setup| setup.small().sweep_by_hand());
+    let mut ends = table.subscribe(SLOTS as usize).unwrap();
     (0..SLOTS - 1).for_each(|key| hold(&table, key, micros(1 + key)));
     clock.advance(SEC);
     assert_eq!(table.sweep(1).unwrap().expired, SLOTS - 1);

@@ -165,7 +165,8 @@ fn a_sweep_that_replaced_a_page_says_when_to_come_back() {
     let clock = ManualClock::new();
     let (table, mut ends) = table_with_ends(&clock, 1);
     hold(&table, 0, 60_000_000);
-    churn(&table, 1, SLOTS / 2);
+    // One more key would split the page.
+    churn(&table, 1, SLOTS / 2 - 1);
     assert_eq!(
         sweep_all(&table, 10).next_in,
         Some(10 * SEC + TICK),

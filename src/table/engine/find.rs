@@ -10,6 +10,7 @@ use crate::key::into_key::IntoKey;
 use crate::sync::atomic::AtomicU64;
 use crate::sync::pin::Pinned;
 use crate::table::engine::insert::{NewKey, NoSlot, SearchStart};
+use crate::table::engine::new_key::BeforeInsertion;
 use crate::table::engine::shard::Ctx;
 use crate::table::engine::state::Engine;
 use crate::table::store::cloning::cloning;
@@ -53,7 +54,12 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             Ok((index, word)) => return Some((SlotRef::new(page, index, word), now())),
             Err(miss) => miss,
         };
-        if self.has_churned(seen) {
+        let is_replaced = match self.before_insertion(seen, shard) {
+            BeforeInsertion::Nothing => false,
+            BeforeInsertion::Replace => true,
+            BeforeInsertion::SplitIfHalfFull => shard.would_split(page, &self.ctx(now(), pinned)),
+        };
+        if is_replaced {
             shard.make_room(page, &self.ctx(self.clock.now(), pinned));
             return None;
         }

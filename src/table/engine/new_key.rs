@@ -13,20 +13,46 @@ use crate::counters::stripes::{Counter, Peek};
 use crate::key::Key;
 use crate::key::into_key::IntoKey;
 use crate::table::engine::insert::ClaimedSlot;
+use crate::table::engine::shard::Shard;
 use crate::table::engine::state::Engine;
 use crate::table::store::cloning::cloning;
 use crate::table::store::handle::{Handle, NewGrant};
 use crate::table::store::hash::Hash;
 use crate::table::store::insertion::InsertionWord;
-use crate::table::store::page::{CHURN_INSERTIONS_MAX, Page};
+use crate::table::store::page::{CHURN_INSERTIONS_MAX, Page, SPARSE_KEYS_MAX};
 use crate::table::store::slot_ref::SlotRef;
 use crate::table::waiting::waiters::Request;
 
+/// What must happen to a page that still has free slots, before it takes another key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum BeforeInsertion {
+    Nothing,
+    /// Replace it, which evicts its one-off keys.
+    Replace,
+    /// Split it, if half of its slots have keys that would be copied. Otherwise it fills up.
+    SplitIfHalfFull,
+}
+
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
-    /// Returns whether a page with this insertion word is replaced before it takes another key.
+    /// Decides by a page's insertion word whether the page takes another key as it is.
     #[inline(always)]
-    pub(super) fn has_churned(&self, seen: InsertionWord) -> bool {
-        seen.count() >= CHURN_INSERTIONS_MAX && self.admission.is_evicting()
+    pub(super) fn before_insertion(
+        &self,
+        seen: InsertionWord,
+        shard: &Shard<K>,
+    ) -> BeforeInsertion {
+        let count = seen.count();
+        if count >= CHURN_INSERTIONS_MAX && self.admission.is_evicting() {
+            return BeforeInsertion::Replace;
+        }
+        // Only once in a life of the page, as the caller then scans all slots.
+        if count == SPARSE_KEYS_MAX
+            && shard.is_sparse(&self.limits)
+            && !self.admission.is_evicting()
+        {
+            return BeforeInsertion::SplitIfHalfFull;
+        }
+        BeforeInsertion::Nothing
     }
 
     /// Inserts a key into the page of `peek`, and grants it. That may be any page of the table, in any state.
@@ -49,8 +75,10 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         // 1. and 2. Load the insertion word, and search for an unused slot before which no key has this tag.
         let (seen, unused) = page.peek_unused(hash, self.limits.shard_bits)?;
         let shard = self.shard(hash);
-        // If the key has an orphan, its slot must begin with the waited bit (invariant P14).
-        if self.has_churned(seen) || shard.queues.has_orphans() {
+        // Replacing the page needs a pin. So does an orphan, whose new slot must begin with the waited bit (invariant P14).
+        if self.before_insertion(seen, shard) != BeforeInsertion::Nothing
+            || shard.queues.has_orphans()
+        {
             return None;
         }
         let since = page.time_ahead(request.now)?;

@@ -24,7 +24,7 @@ use crate::table::store::hash::Hash;
 use crate::table::store::hash_range::HashRange;
 use crate::table::store::memory::arena::{Blank, TickWindow};
 use crate::table::store::memory::grant_times;
-use crate::table::store::page::{CHURN_INSERTIONS_MAX, Page, SLOTS, Successors};
+use crate::table::store::page::{CHURN_INSERTIONS_MAX, Page, SLOTS, SPARSE_KEYS_MAX, Successors};
 use crate::table::store::slot::Slot;
 use crate::table::store::word::{DEADLINE_MAX, Word, past};
 
@@ -184,7 +184,7 @@ impl<K: Clone> ReplacementPlan<K> {
         self.keep >> index & 1 != 0
     }
 
-    fn needs_split(&self) -> bool {
+    fn is_nearly_full(&self) -> bool {
         self.kept() > KEEP_MAX
     }
 
@@ -271,11 +271,37 @@ where
     /// Decides which slots are copied, by the retention and then by the admission policy.
     fn plan<S>(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>, evict: Evict) -> ReplacementPlan<K> {
         let mut plan = ReplacementPlan::of(page, ctx, evict);
-        if plan.needs_split() && plan.on_probation != 0 && !ctx.admission.admits(self.page_count())
+        if plan.is_nearly_full()
+            && plan.on_probation != 0
+            && !ctx.admission.admits(self.page_count())
         {
             plan.evict_on_probation();
         }
         plan
+    }
+
+    /// Returns whether the page of this range gets two successors.
+    fn splits<S>(&self, range: HashRange, plan: &ReplacementPlan<K>, ctx: &Ctx<'_, K, S>) -> bool {
+        if range.depth >= self.depth_limit() {
+            return false;
+        }
+        if plan.is_nearly_full() {
+            return true;
+        }
+        if !self.is_sparse(ctx.limits) || ctx.admission.is_evicting() {
+            return false;
+        }
+        // A table does not grow for keys that it would evict from a full page.
+        let evictable =
+            if ctx.admission.would_admit(self.page_count()) { 0 } else { plan.on_probation };
+        (plan.keep & !evictable).count_ones() as usize >= SPARSE_KEYS_MAX
+    }
+
+    /// Returns whether replacing a page now would split it. This changes nothing.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn would_split<S>(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>) -> bool {
+        self.splits(page.hash_range(), &ReplacementPlan::of(page, ctx, Evict::Stale), ctx)
     }
 
     /// Replaces a page, or finishes a replacement that another thread began. When it returns, the directory leads to
@@ -393,7 +419,7 @@ where
         if let Some((earliest, latest)) = plan.deadlines {
             window = window.covering_from(earliest).covering_until(latest);
         }
-        let split = plan.needs_split() && range.depth < self.depth_limit();
+        let split = self.splits(range, plan, ctx);
         let draft = self.take_blanks(range, split, window, ctx);
         let mut low = Copier::new(old, draft.low.page(), ctx.now);
         let mut high = draft.high.as_ref().map(|high| Copier::new(old, high.page(), ctx.now));

@@ -35,6 +35,8 @@ const SHALLOW_BITS: u32 = 6;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) shard_bits: u32,
+    /// A shard with fewer pages is *sparse*: it splits a page that is half full, so that most keys are at their home.
+    pub(crate) sparse_pages: u16,
     pub(crate) max_term: u64,
     pub(crate) retention: u64,
     /// Replaces `retention` in the [shallow](Self::is_shallow) pages of a `Sessions`.
@@ -208,6 +210,12 @@ impl<K> Shard<K> {
     pub(crate) fn page_count(&self) -> u64 {
         // Relaxed: a limit that is slightly out of date does no harm.
         self.pages.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the shard is so small that it splits pages that are half full.
+    #[inline]
+    pub(crate) fn is_sparse(&self, limits: &Limits) -> bool {
+        self.page_count() < u64::from(limits.sparse_pages)
     }
 
     /// Returns how often a range of hashes may be halved: up to this depth, a page can be split.

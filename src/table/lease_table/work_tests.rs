@@ -104,7 +104,7 @@ fn the_schedule_of_a_page_that_was_split_long_ago_costs_one_visit() {
 
 #[test]
 fn the_schedule_of_a_page_whose_split_is_unfinished_finishes_it() {
-    let table = builder().shards(1).build().unwrap();
+    let table = builder().small().build().unwrap();
     let engine = table.engine();
     let is_upper = |key: &u64| Hash::of(&engine.hasher, key).bits() >> 63 == 1;
     for key in (0..).filter(is_upper).take(SLOTS) {

@@ -82,14 +82,19 @@ impl Admission {
         }
     }
 
-    /// Returns whether a shard with this many pages may split one to retain keys that are on probation. If not, the
-    /// caller evicts them, and insertions are sampled from then on.
+    /// Returns whether a shard with this many pages may split one to retain keys that are on probation.
+    pub(crate) fn would_admit(&self, pages: u64) -> bool {
+        pages < self.free_pages || self.history.get().is_some() && !self.is_evicting()
+    }
+
+    /// Like [`would_admit`](Self::would_admit), for a caller that otherwise evicts those keys. Insertions are sampled from
+    /// the first such eviction on.
     pub(crate) fn admits(&self, pages: u64) -> bool {
-        if pages < self.free_pages {
+        if self.would_admit(pages) {
             return true;
         }
         if self.history.get().is_some() {
-            return !self.is_evicting();
+            return false;
         }
         // Relaxed: this only elects a thread; the `OnceLock` publishes the history.
         if !self.is_history_claimed.swap(true, Ordering::Relaxed) {

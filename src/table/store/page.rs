@@ -44,6 +44,9 @@ pub(crate) const SLOTS: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) 
 /// While one-off keys are being evicted, a page is replaced after this many insertions, or after the same share of the
 /// slots that its [copies](Page::count_copies) have left free. Filling the rest would double the average probe length.
 pub(crate) const CHURN_INSERTIONS_MAX: usize = SLOTS - SLOTS / 6;
+/// A page of a small table is split once it has this many keys. Fuller ones have longer probes, whose ends the processor
+/// mispredicts.
+pub(crate) const SPARSE_KEYS_MAX: usize = SLOTS / 2;
 /// A bit of `floor` that marks a draft: a page that is being filled, and is thrown away if another thread publishes
 /// first. The bit makes the page's time later than any tick, so that a thread that finds a copy of a lease there takes
 /// the lease for expired, and does not act on it (invariant P7).

@@ -1,0 +1,106 @@
+//! Which tables keep their pages half full.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::clock::ManualClock;
+use crate::id::HolderId;
+use crate::key::hasher::DefaultHashBuilder;
+use crate::table::builder::{Builder, SPARSE_PAGES};
+use crate::table::lease_table::LeaseTable;
+use crate::table::store::page::{SLOTS, SPARSE_KEYS_MAX};
+
+type Table = LeaseTable<u64, DefaultHashBuilder, ManualClock>;
+
+const TERM: Duration = Duration::from_secs(60);
+const HALF: u64 = SPARSE_KEYS_MAX as u64;
+
+fn builder() -> Builder<u64, DefaultHashBuilder, ManualClock> {
+    LeaseTable::builder().clock(ManualClock::new()).sweep_by_hand().shards(1)
+}
+
+fn hold(table: &Table, keys: Range<u64>) {
+    for key in keys {
+        table.try_acquire(&key, HolderId::new(1).unwrap(), TERM).unwrap().into_grant();
+    }
+}
+
+fn use_once(table: &Table, keys: Range<u64>) {
+    for key in keys {
+        drop(table.try_acquire(&key, HolderId::new(1).unwrap(), TERM).unwrap());
+    }
+}
+
+fn pages(table: &Table) -> usize {
+    table.engine().shards.iter().map(|shard| shard.page_count() as usize).sum()
+}
+
+#[test]
+fn a_page_splits_at_half_unless_the_table_is_built_small() {
+    for (builder, room) in [(builder(), HALF), (builder().small(), SLOTS as u64)] {
+        let table = builder.build().unwrap();
+        hold(&table, 0..room);
+        assert_eq!(pages(&table), 1);
+        hold(&table, room..room + 1);
+        assert!(pages(&table) > 1);
+    }
+}
+
+#[test]
+fn sessions_fill_their_pages() {
+    let table = builder().for_bound_leases(TERM).build().unwrap();
+    assert!(!table.engine().shards[0].is_sparse(&table.engine().limits));
+}
+
+#[test]
+fn a_larger_table_fills_its_pages() {
+    let table = builder().build().unwrap();
+    // More keys than its sparse pages could take.
+    let keys = (SPARSE_PAGES * SLOTS * 5 / 4) as u64;
+    hold(&table, 0..keys);
+    // Pages that split at half would be about a third full.
+    assert!(pages(&table) as u64 * HALF < keys * 9 / 8, "{} pages", pages(&table));
+}
+
+#[test]
+fn a_capacity_starts_sparse_up_to_the_same_size() {
+    let full_page = SLOTS * 3 / 4;
+    let pages_for = |builder: Builder<_, _, _>, full_pages: usize| {
+        pages(&builder.capacity(full_pages * full_page).build().unwrap())
+    };
+    assert_eq!(pages_for(builder(), 0), 1);
+    assert_eq!(pages_for(builder(), 4), 8);
+    assert_eq!(pages_for(builder().small(), 4), 4);
+    assert_eq!(pages_for(builder(), SPARSE_PAGES), SPARSE_PAGES);
+    assert_eq!(pages_for(builder(), 2 * SPARSE_PAGES), 2 * SPARSE_PAGES);
+}
+
+#[test]
+fn one_off_keys_take_no_more_pages_than_in_a_small_table() {
+    let [sparse, small] = [builder(), builder().small()].map(|builder| {
+        let table = builder.build().unwrap();
+        use_once(&table, 0..200 * SLOTS as u64);
+        pages(&table)
+    });
+    assert_eq!(sparse, small);
+}
+
+/// Tiny pages overflow by chance.
+#[cfg(not(leasehold_tiny))]
+#[test]
+fn splitting_at_half_evicts_no_key() {
+    // These keys need more sparse pages than a table grows to for one-off keys, but they fit into that many full ones.
+    let keys = 64 * HALF * 7 / 8;
+    let table = builder().build().unwrap();
+    use_once(&table, 0..keys);
+    assert_eq!(table.resource_count() as u64, keys);
+}
+
+#[test]
+fn a_page_of_stale_keys_is_not_replaced_before_it_is_full() {
+    let table = builder().retention(Duration::from_secs(1)).build().unwrap();
+    use_once(&table, 0..HALF);
+    table.clock().advance(TERM);
+    use_once(&table, HALF..SLOTS as u64);
+    assert_eq!((pages(&table), table.stats().evictions), (1, 0));
+}
