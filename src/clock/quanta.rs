@@ -147,7 +147,10 @@ impl Source {
 
     #[inline]
     fn raw(&self) -> u64 {
-        self.counter.as_ref().map_or_else(|| BootClock.now(), ::quanta::Clock::raw)
+        match &self.counter {
+            Some(counter) => counter.raw(),
+            None => BootClock.now(),
+        }
     }
 }
 
@@ -197,7 +200,8 @@ impl Sources for Source {
     }
 
     fn os_tick(&self) -> u64 {
-        self.origin.map_or(0, |origin| self.rate.ticks_floor(origin.elapsed()))
+        let Some(origin) = self.origin else { return 0 };
+        self.rate.ticks_floor(origin.elapsed())
     }
 }
 

@@ -153,7 +153,8 @@ impl Window {
             let is_before_window = (past_start as i64) < 0;
             if is_before_window || lost > tolerated as i64 {
                 let end = state.start().wrapping_add(self.width) >> shift;
-                let offset = difference(end, sources.os_tick()).max(recorded as i64);
+                let least = difference(end, sources.os_tick());
+                let offset = if least > recorded as i64 { least } else { recorded as i64 };
                 // Whether or not this thread wins, the next round finds the outcome.
                 self.replace(state, State::closed(offset));
                 continue;
@@ -247,3 +248,6 @@ pub(crate) mod modelled {
         }
     }
 }
+
+#[cfg(all(test, not(leasehold_loom)))]
+mod tests;

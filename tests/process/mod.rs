@@ -1,5 +1,6 @@
 //! Tests that measure or disturb the whole process. Each one runs in a child process.
 
+mod counter;
 mod fork;
 mod huge_pages;
 #[cfg(not(leasehold_tiny))]
