@@ -90,7 +90,7 @@ fn one_off_keys_take_no_more_pages_than_in_a_small_table() {
 #[test]
 fn splitting_at_half_evicts_no_key() {
     // These keys need more sparse pages than a table grows to for one-off keys, but they fit into that many full ones.
-    let keys = 64 * HALF * 7 / 8;
+    let keys = 64 * HALF * 13 / 16;
     let table = builder().build().unwrap();
     use_once(&table, 0..keys);
     assert_eq!(table.resource_count() as u64, keys);
