@@ -9,8 +9,9 @@
 //! | any other key | [`acquire_linked`](Engine::acquire_linked) | [`acquire_linked_pinned`](Engine::acquire_linked_pinned) |
 //! | a `Resource` | [`acquire_at`](Engine::acquire_at) | [`acquire_at_pinned`](Engine::acquire_at_pinned) |
 //!
-//! All exits lead to one loop, [`acquire_in`](Engine::acquire_in), which also inserts new keys. Only a new integer needs
-//! no pin: see [`insert_integer`](Engine::insert_integer).
+//! All exits lead to one loop, [`acquire_in`](Engine::acquire_in), which handles every case. A new key is usually
+//! granted before that: an integer in the peek, by [`insert_integer`](Engine::insert_integer), and any other key by
+//! [`search_and_acquire`](Engine::search_and_acquire).
 //!
 //! The exits take no [`Request`], so that its fields stay in registers on the fast path.
 
@@ -209,8 +210,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         for<'k> &'k Q: IntoKey<K>,
     {
         let pinned = self.pin();
-        let (page, start) = self.start_search(hash, &pinned);
-        self.acquire_in((page, Resume::Searching(start)), hash, key, (holder, ticks), now, &pinned)
+        let start = self.start_search(hash, &pinned);
+        self.search_and_acquire(start, hash, key, (holder, ticks), now, &pinned)
     }
 
     /// Adds a pin to a linked peek, and continues where that has stopped.
@@ -230,7 +231,16 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         for<'k> &'k Q: IntoKey<K>,
     {
         let PinnedPeek { linked, pinned } = &self.add_pin(linked);
-        self.acquire_in((linked.page(), resume), hash, key, (holder, ticks), now, pinned)
+        let page = linked.page();
+        match resume {
+            Resume::Searching(start) => {
+                self.search_and_acquire((page, start), hash, key, (holder, ticks), now, pinned)
+            }
+            Resume::AtSlot(index, word) => {
+                let first = now.map(|now| (SlotRef::new(page, index, word), now));
+                self.acquire_in(first, hash, key, (holder, ticks), pinned)
+            }
+        }
     }
 
     /// Finds a resource by its key under a pin, as it may have moved. Stores where it is, and continues there.
@@ -246,19 +256,16 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let pinned = self.pin();
         let found = self.find_or_insert(cached.hash, key, &self.ctx(now, &pinned))?;
         cached.move_to(&found);
-        let start = (found.page, Resume::AtSlot(found.index, found.word));
         // The term counts from the grant, not from before keys were compared or a page was replaced.
-        self.acquire_in(start, cached.hash, key, (holder, ticks), None, &pinned)
+        self.acquire_in(Some((found, self.clock.now())), cached.hash, key, (holder, ticks), &pinned)
     }
 
-    /// Grants a resource or rejects the request, starting in a page that the caller protects. Inserts the key and
-    /// replaces pages as needed.
-    ///
-    /// If nothing interferes, the term counts from `now`. If that is `None`, it counts from after the key's code.
-    #[inline(never)]
-    fn acquire_in<Q>(
+    /// Finds or inserts a key in its protected page, and grants it. Inlined, as every new key that is no integer comes
+    /// this way.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    fn search_and_acquire<Q>(
         &self,
-        (page, resume): (&Page<K>, Resume),
+        start: (&Page<K>, SearchStart),
         hash: Hash,
         key: &Q,
         (holder, ticks): (HolderId, u64),
@@ -270,14 +277,32 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         Q: std::hash::Hash + Eq + ?Sized,
         for<'k> &'k Q: IntoKey<K>,
     {
-        let mut first = match resume {
-            Resume::AtSlot(index, word) => {
-                Some((SlotRef::new(page, index, word), now.unwrap_or_else(|| self.clock.now())))
-            }
-            Resume::Searching(start) => {
-                self.find_or_insert_once((page, start), hash, key, now, pinned)
-            }
+        let Some((found, now)) = self.find_or_insert_once(start, hash, key, now, pinned) else {
+            return self.acquire_in(None, hash, key, (holder, ticks), pinned);
         };
+        match self.decide(found, hash, Request { holder, ticks, now }, self.stripes.tally()) {
+            Decision::Granted(handle) => Ok(handle),
+            _ => self.acquire_in(Some((found, now)), hash, key, (holder, ticks), pinned),
+        }
+    }
+
+    /// Repeats attempts until one grants the resource or rejects the request. Inserts the key and replaces pages as needed.
+    ///
+    /// `first` is the slot that the caller has found, with the time from which the term counts there.
+    #[inline(never)]
+    fn acquire_in<'g, Q>(
+        &'g self,
+        mut first: Option<(SlotRef<'g, K>, u64)>,
+        hash: Hash,
+        key: &Q,
+        (holder, ticks): (HolderId, u64),
+        pinned: &'g Pinned,
+    ) -> Result<Handle, TryAcquireError>
+    where
+        K: Borrow<Q>,
+        Q: std::hash::Hash + Eq + ?Sized,
+        for<'k> &'k Q: IntoKey<K>,
+    {
         loop {
             let (found, now) = match first.take() {
                 Some(first) => first,

@@ -95,44 +95,43 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         // 1. Read the page's time. A draft has none (invariant P7).
         let Some(since) = page.time_ahead(request.now) else { return Decision::Undecided };
 
-        // 2. Check what is in the way. After a release, which is the common case, nothing is.
-        if !word.is_plainly_released() {
-            // If the last winner has yet to store its id, the slot must be buried instead of granted (invariant P8).
+        // 2. Decide by the word, and CAS it to the new lease if that is allowed. A released word is the common case.
+        let won = if slot.is_grantable(word) {
+            self.win_slot(found, since, request.ticks)
+        } else if word.is_plainly_leased() {
+            // If the winner has yet to store its id, a rejection cannot name it, and a takeover must bury the slot
+            // (invariant P8).
             let Some(holder) = slot.recorded_holder(word.stamp()) else {
                 return Decision::Undecided;
             };
-            if word.is_plainly_leased() {
-                if since <= word.tick() {
-                    // The lease has not expired. A rejection stores nothing, so a second load confirms it.
-                    let token = slot::token(slot.identity(), word.stamp());
-                    let ticks = past(word.tick()) - since;
-                    if !slot.is_still(word) {
-                        return Decision::Undecided;
-                    }
-                    return Decision::Rejected(Rejection { holder, token, ticks });
-                }
-                // This is a takeover. Reporting the expiry would clone the key, which needs a pin. The flag is loaded
-                // after the word, so a subscription that it misses sets the waited bit, and the CAS fails.
-                if self.events.emits(EndCause::Expired) {
+            if since <= word.tick() {
+                // The lease has not expired. A rejection stores nothing, so a second load confirms it.
+                let token = slot::token(slot.identity(), word.stamp());
+                let ticks = past(word.tick()) - since;
+                if !slot.is_still(word) {
                     return Decision::Undecided;
                 }
-            } else if !word.is_plainly_vacant() {
-                // The word is frozen or waited, or the slot is not published yet.
+                return Decision::Rejected(Rejection { holder, token, ticks });
+            }
+            // This is a takeover. Reporting the expiry would clone the key, which needs a pin. The flag is loaded after
+            // the word, so a subscription that it misses sets the waited bit, and the CAS fails.
+            if self.events.emits(EndCause::Expired) {
                 return Decision::Undecided;
             }
-        }
-
-        // 3. CAS the word to the new lease.
-        let Some(won) = self.win_slot(found, since, request.ticks) else {
-            return Decision::Undecided;
+            let won = self.win_slot(found, since, request.ticks);
+            if won.is_some() {
+                tally.add(Counter::Expiration, 1);
+                self.stripes.measure(Measure::ExpirationDelay, || since - word.tick());
+            }
+            won
+        } else {
+            // The word is frozen or waited, the slot is not published yet, or its last winner has not stored its id.
+            None
         };
+        let Some(won) = won else { return Decision::Undecided };
 
-        // 4. Count the grant, and store the holder. The hazard pointer keeps the page in this life until then.
+        // 3. Count the grant, and store the holder. The hazard pointer keeps the page in this life until then.
         tally.add(Counter::Grant, 1);
-        if word.is_leased() {
-            tally.add(Counter::Expiration, 1);
-            self.stripes.measure(Measure::ExpirationDelay, || since - word.tick());
-        }
         Decision::Granted(self.finish_grant(found, hash, won, request))
     }
 

@@ -224,6 +224,14 @@ impl<K> Slot<K> {
         (is_living && unsafe { self.with_key(|own| own.borrow() == key) }).then_some(word)
     }
 
+    /// Returns whether the slot can be granted by a single exchange: it is vacant, its page is not being replaced, no
+    /// request waits, and the last winner has stored its id.
+    #[inline(always)]
+    pub(crate) fn is_grantable(&self, word: Word) -> bool {
+        // The first comparison decides for nearly all slots; see `is_recording_over`.
+        word.is_plainly_released() || word.is_plainly_vacant() && self.is_holder_recorded(word)
+    }
+
     /// Returns whether the last winner has stored its id, so that the next one may store its own (invariant P8).
     ///
     /// If the lease was released, that is certain without a look at the field: a winner stores its id before it returns
