@@ -82,7 +82,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Grants a vacant slot, rejects a request for a valid lease, or takes over an expired one.
     ///
     /// The caller has begun a peek or pinned the page, and then loaded the word. All that is read here counts only once
-    /// a CAS or a second load has confirmed that word (invariant P4).
+    /// a CAS or a second load has confirmed that word (invariant P4). After a CAS, the hazard pointer keeps the page in
+    /// this life until the holder is stored.
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn decide(
         &self,
@@ -92,46 +93,46 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         tally: Tally<'_>,
     ) -> Decision {
         let SlotRef { page, slot, word, .. } = found;
-        // 1. Read the page's time. A draft has none (invariant P7).
+        // A draft has no time (invariant P7).
         let Some(since) = page.time_ahead(request.now) else { return Decision::Undecided };
 
-        // 2. Decide by the word, and CAS it to the new lease if that is allowed. A released word is the common case.
-        let won = if slot.is_grantable(word) {
-            self.win_slot(found, since, request.ticks)
-        } else if word.is_plainly_leased() {
-            // If the winner has yet to store its id, a rejection cannot name it, and a takeover must bury the slot
-            // (invariant P8).
-            let Some(holder) = slot.recorded_holder(word.stamp()) else {
+        // 1. Grant a vacant slot.
+        if slot.is_grantable(word) {
+            let Some(won) = self.win_slot(found, since, request.ticks) else {
                 return Decision::Undecided;
             };
-            if since <= word.tick() {
-                // The lease has not expired. A rejection stores nothing, so a second load confirms it.
-                let token = slot::token(slot.identity(), word.stamp());
-                let ticks = past(word.tick()) - since;
-                if !slot.is_still(word) {
-                    return Decision::Undecided;
-                }
-                return Decision::Rejected(Rejection { holder, token, ticks });
-            }
-            // This is a takeover. Reporting the expiry would clone the key, which needs a pin. The flag is loaded after
-            // the word, so a subscription that it misses sets the waited bit, and the CAS fails.
-            if self.events.emits(EndCause::Expired) {
+            tally.add(Counter::Grant, 1);
+            return Decision::Granted(self.finish_grant(found, hash, won, request));
+        }
+        if !word.is_plainly_leased() {
+            // The word is frozen or waited, the slot is not published yet, or its last winner has not stored its id.
+            return Decision::Undecided;
+        }
+        // Until the lease's winner has stored its id, a rejection cannot name it, and a takeover must bury the slot
+        // (invariant P8).
+        let Some(holder) = slot.recorded_holder(word.stamp()) else { return Decision::Undecided };
+
+        // 2. Reject the request if the lease has not expired. That stores nothing, so a second load confirms it.
+        if since <= word.tick() {
+            let token = slot::token(slot.identity(), word.stamp());
+            let ticks = past(word.tick()) - since;
+            if !slot.is_still(word) {
                 return Decision::Undecided;
             }
-            let won = self.win_slot(found, since, request.ticks);
-            if won.is_some() {
-                tally.add(Counter::Expiration, 1);
-                self.stripes.measure(Measure::ExpirationDelay, || since - word.tick());
-            }
-            won
-        } else {
-            // The word is frozen or waited, the slot is not published yet, or its last winner has not stored its id.
-            None
-        };
-        let Some(won) = won else { return Decision::Undecided };
+            return Decision::Rejected(Rejection { holder, token, ticks });
+        }
 
-        // 3. Count the grant, and store the holder. The hazard pointer keeps the page in this life until then.
+        // 3. Take the lease over, by the same CAS as in step 1. Reporting its expiry would clone the key, which needs a
+        //    pin. That flag is loaded after the word, so a subscription that it misses sets the waited bit in time.
+        if self.events.emits(EndCause::Expired) {
+            return Decision::Undecided;
+        }
+        let Some(won) = self.win_slot(found, since, request.ticks) else {
+            return Decision::Undecided;
+        };
         tally.add(Counter::Grant, 1);
+        tally.add(Counter::Expiration, 1);
+        self.stripes.measure(Measure::ExpirationDelay, || since - word.tick());
         Decision::Granted(self.finish_grant(found, hash, won, request))
     }
 

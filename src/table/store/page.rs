@@ -666,7 +666,7 @@ impl<K> Page<K> {
     /// an insertion.
     ///
     /// The insertion takes effect with the announcement (invariant P5).
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn announce(&self, seen: InsertionWord, slot: usize) -> bool {
         let done = self.try_announce(seen, slot);
         if done {
