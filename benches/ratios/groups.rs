@@ -26,8 +26,8 @@ const CHILD: &str = "LEASEHOLD_GROUP";
 pub(crate) struct Group {
     file: &'static str,
     measure: Measure,
-    /// Whether a side is a `LeaseTable`. `--table` runs the whole group, as its sides may share their rounds.
-    pub(crate) has_table: bool,
+    /// What the names of the table's cells contain, if the group has any. They include the cells that share their rounds.
+    pub(crate) table_cells: Option<&'static str>,
 }
 
 #[derive(Clone, Copy)]
@@ -40,7 +40,7 @@ pub(crate) const GROUPS: &[Group] = &[
     Group::plain("calls.rs", calls::calls).with_table(),
     Group::plain("lasting.rs", lasting::lasting),
     Group::plain("actors.rs", actors::actors),
-    Group::plain("held.rs", held::held).with_table(),
+    Group::plain("held.rs", held::held).with_table_in("_t1/"),
     Group::plain("tail.rs", tail::tail).with_table(),
     Group::on_traces("keyed/replay.rs", replay::scenarios),
     Group::on_traces("keyed/contended.rs", |report, pace, traces| {
@@ -67,10 +67,10 @@ pub(crate) const GROUPS: &[Group] = &[
     Group::plain("convoy.rs", convoy::convoys),
     Group::plain("busy.rs", |report, _| busy::busy(report)),
     Group::plain("growth.rs", growth::growth).with_table(),
-    Group::plain("lapse.rs", lapse::lapses).with_table(),
-    Group::plain("large/pairs.rs", pairs::time_in_pools).with_table(),
+    Group::plain("lapse.rs", lapse::lapses).with_table_in("lapse_table_"),
+    Group::plain("large/pairs.rs", pairs::time_in_pools).with_table_in("large_pool_table_"),
     Group::plain("keyed/footprint.rs", footprint::footprint),
-    Group::plain("turnover.rs", |report, _| turnover::turnover(report)).with_table(),
+    Group::plain("turnover.rs", |report, _| turnover::turnover(report)).with_table_in("turnover_table_"),
 ];
 
 /// What the process of a group has printed.
@@ -88,15 +88,19 @@ impl Output {
 
 impl Group {
     const fn plain(file: &'static str, measure: fn(&Report, Pace)) -> Self {
-        Self { file, measure: Measure::Plain(measure), has_table: false }
+        Self { file, measure: Measure::Plain(measure), table_cells: None }
     }
 
     const fn on_traces(file: &'static str, measure: fn(&Report, Pace, &[Trace])) -> Self {
-        Self { file, measure: Measure::OnTraces(measure), has_table: false }
+        Self { file, measure: Measure::OnTraces(measure), table_cells: None }
     }
 
     const fn with_table(self) -> Self {
-        Self { has_table: true, ..self }
+        self.with_table_in("")
+    }
+
+    const fn with_table_in(self, substring: &'static str) -> Self {
+        Self { table_cells: Some(substring), ..self }
     }
 
     /// Returns the group that this process was started for.
@@ -115,10 +119,11 @@ impl Group {
     }
 
     /// Measures the selected cells in a child process, and prints them under the name of their file.
-    pub(crate) fn run_in_child(self) -> io::Result<Output> {
+    pub(crate) fn run_in_child(self, is_table_only: bool) -> io::Result<Output> {
         let start = Instant::now();
         let mut child = Command::new(env::current_exe()?)
             .args(env::args_os().skip(1))
+            .args(is_table_only.then_some("--table"))
             .env(CHILD, self.file)
             .stdout(Stdio::piped())
             .spawn()?;

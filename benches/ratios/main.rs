@@ -39,6 +39,8 @@ mod values;
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use groups::{GROUPS, Group};
 use keyed::chart::Table;
@@ -58,9 +60,10 @@ Usage: ratios [--quick] [--only SUBSTRING] [--table] [--publish | --readme | --h
 
   --quick           fewer and shorter rounds: a few minutes, and less steady
   --only SUBSTRING  only the cells with this in their names, say `key1m` or `/dashmap`
-  --table           only the groups of cells in which a side is a `LeaseTable`
+  --table           only the cells of `LeaseTable`, and those that share their rounds
   --publish         measures the cells that the manual quotes, and rewrites its tables, docs/load.svg and
-                    benches/ratios/results.txt; with `--only` or `--table`, the other cells keep their saved results
+                    benches/ratios/results.txt; with `--only` or `--table`, the other cells keep their saved results.
+                    The cells of `--table` run three times, minutes apart, and the pages show their medians
   --readme          only the README's cells: prints its results, and draws its chart as docs/load.svg
   --headline        only a free key, a guarded request and contended keys, with tables: under two minutes
   --chart FILE      draws the chart of `--publish`, `--readme` or `--headline` into this SVG file
@@ -77,6 +80,11 @@ const LEGEND: &str = "\
 # _t2: two threads; an operation is wall time x 2 / operations of both
 # NAME/BASELINE: what `ref_ns` measures; best: the fastest peer in that workload
 # The file above a group of cells describes and measures them.";
+
+/// How often `--publish` measures the table's cells.
+const TABLE_RUNS: usize = 3;
+/// The least time between the starts of two such runs, so that they can find the host in different states.
+const RUN_INTERVAL: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
@@ -164,7 +172,7 @@ impl Options {
             Mode::Publish => Some(publish::cells(MANUAL)),
             Mode::Readme => Some(publish::cells(&[README])),
         };
-        Report { substring: self.only.clone().unwrap_or_default(), among }
+        Report { substrings: Vec::from_iter(self.only.clone()), among }
     }
 
     fn read_traces(&self) -> Result<Vec<Trace>, String> {
@@ -200,14 +208,18 @@ fn main() -> Result<(), Box<dyn Error>> {
     let options = Options::from_arguments()?;
     let traces = options.read_traces()?;
     if let Some(group) = Group::of_this_process() {
-        group.measure(&options.report(), options.pace(), &traces);
+        let mut report = options.report();
+        if options.is_table_only {
+            report.substrings.extend(group.table_cells.map(String::from));
+        }
+        group.measure(&report, options.pace(), &traces);
         return Ok(());
     }
     // Before anything is measured, and in every mode, so that a run without `--publish` checks it too.
     publish::losses::assert_classified();
     println!("{LEGEND}");
     match options.mode {
-        Mode::Cells => run_groups(&options, |_| Ok(())),
+        Mode::Cells => run_groups(options.is_table_only, |_, _| Ok(())),
         Mode::Publish | Mode::Readme => run_for_pages(&options),
         Mode::Headline => {
             let cases = keyed::headline(&options.report(), options.pace(), &traces);
@@ -222,15 +234,15 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 /// Runs every selected group, also after one has failed, and passes on the output of those with selected cells.
 fn run_groups(
-    options: &Options,
-    mut keep: impl FnMut(&str) -> Result<(), String>,
+    is_table_only: bool,
+    mut keep: impl FnMut(&Group, &str) -> Result<(), String>,
 ) -> Result<(), Box<dyn Error>> {
     let mut failures = 0;
-    for group in GROUPS.iter().filter(|group| group.has_table || !options.is_table_only) {
-        let output = group.run_in_child()?;
+    for group in GROUPS.iter().filter(|group| group.table_cells.is_some() || !is_table_only) {
+        let output = group.run_in_child(is_table_only)?;
         failures += usize::from(output.has_failed);
         if !output.text.is_empty() {
-            keep(&output.text)?;
+            keep(group, &output.text)?;
         }
     }
     if failures > 0 {
@@ -239,19 +251,41 @@ fn run_groups(
     Ok(())
 }
 
+/// Runs the selected groups, and then repeats the table's cells. A failure does not stop the later runs.
+fn run_for_medians(options: &Options, results: &mut Results) -> Result<(), Box<dyn Error>> {
+    let mut outcome = Ok(());
+    let mut next_start = Instant::now();
+    for run in 1..=TABLE_RUNS {
+        println!("\n# run {run} of {TABLE_RUNS}");
+        thread::sleep(next_start.saturating_duration_since(Instant::now()));
+        let start = Instant::now();
+        let of_run = run_groups(options.is_table_only || run > 1, |group, text| {
+            // There is nothing to wait for if `--only` selects none of the table's cells.
+            if !options.is_quick && group.table_cells.is_some_and(|it| text.contains(it)) {
+                next_start = start + RUN_INTERVAL;
+            }
+            results.add_group(text);
+            // Saves after each group, so that an interrupted command keeps what it has measured.
+            results.save()
+        });
+        outcome = outcome.and(of_run);
+    }
+    outcome
+}
+
 fn run_for_pages(options: &Options) -> Result<(), Box<dyn Error>> {
     let rewrites = options.mode == Mode::Publish;
     let chart = options.chart.clone().unwrap_or_else(|| path("docs/load.svg"));
     let mut results = if options.is_partial() { Results::load()? } else { Results::default() };
-    results.start_run(&options.published_arguments());
-    // Saves after each group, so that an interrupted run keeps what it has measured.
-    let outcome = run_groups(options, |text| {
-        results.add_group(text);
-        if rewrites {
-            results.save()?;
-        }
-        Ok(())
-    });
+    results.start_command(&options.published_arguments());
+    let outcome = if rewrites {
+        run_for_medians(options, &mut results)
+    } else {
+        run_groups(false, |_, text| {
+            results.add_group(text);
+            Ok(())
+        })
+    };
     let pages = if rewrites { MANUAL } else { &[README] };
     for page in pages {
         page.print(&results);

@@ -4,8 +4,8 @@ use crate::measure::Figure;
 
 /// Prints the selected cells.
 pub(crate) struct Report {
-    /// What the name of a selected cell contains.
-    pub(crate) substring: String,
+    /// The name of a selected cell contains all of these.
+    pub(crate) substrings: Vec<String>,
     /// The cells to select from, or `None` for all.
     pub(crate) among: Option<Vec<String>>,
 }
@@ -14,7 +14,7 @@ impl Report {
     /// Returns whether the cell was selected.
     pub(crate) fn wants(&self, name: &str) -> bool {
         let is_listed = |names: &Vec<String>| names.iter().any(|it| it == name);
-        name.contains(&self.substring) && self.among.as_ref().is_none_or(is_listed)
+        self.substrings.iter().all(|it| name.contains(it)) && self.among.as_ref().is_none_or(is_listed)
     }
 
     /// Prints a cell that compares two times.

@@ -5,7 +5,7 @@
 //! subject or handwritten table panics until it is listed here.
 
 use super::results::{Field, Results, UNMEASURED, duration};
-use super::{MANUAL, PERFORMANCE, Table, Value, chart};
+use super::{MANUAL, PERFORMANCE, Passage, Table, chart};
 use crate::tail::{self, Subject};
 use crate::{load, path};
 
@@ -143,8 +143,7 @@ impl Comparison {
     fn all() -> Vec<Self> {
         let tables = MANUAL.iter().flat_map(|page| page.tables);
         let entries = tables.flat_map(Table::shown);
-        let lines = MANUAL.iter().flat_map(|page| page.passages).flat_map(|it| it.lines);
-        let quoted = lines.flat_map(|line| line.values).flat_map(Value::shown);
+        let quoted = MANUAL.iter().flat_map(|page| page.passages).flat_map(Passage::shown);
 
         let mut all = Self::handwritten();
         for (cell, field) in entries.chain(quoted).chain(chart::shown()) {

@@ -6,6 +6,7 @@
 
 pub(crate) mod chart;
 pub(crate) mod losses;
+mod median;
 mod passages;
 pub(crate) mod results;
 mod tables;
@@ -130,16 +131,71 @@ impl Table {
         let headings = format!("{} | {} | Cell", self.heading, headings.join(" | "));
         let rule = "---|".repeat(headings.split('|').count());
         let mut text = format!("| {headings} |\n|{rule}\n");
+        let runs = Runs::of(&self.shown(), results);
         for (labels, pattern) in self.rows {
             let entry = |column: &Column| {
                 let Some(cell) = self.cell(pattern, column) else { return String::new() };
-                results.show(&cell, column.field)
+                let mark = if runs.is_mixed() && results.runs(&cell) > 1 { " †" } else { "" };
+                results.show(&cell, column.field) + mark
             };
             let entries = Vec::from_iter(self.columns.iter().map(entry));
             text += &format!("| {labels} | {} | `{pattern}` |\n", entries.join(" | "));
         }
         // A blank line ends the table.
-        text + "\n"
+        text + "\n" + &runs.caption()
+    }
+}
+
+/// How often the cells of a table or a passage were measured.
+struct Runs {
+    /// The distinct numbers of runs, in ascending order.
+    counts: Vec<usize>,
+}
+
+impl Runs {
+    fn of(entries: &[(String, Field)], results: &Results) -> Self {
+        let mut counts = Vec::from_iter(entries.iter().map(|(cell, _)| results.runs(cell)));
+        counts.retain(|&count| count > 0);
+        counts.sort_unstable();
+        counts.dedup();
+        Self { counts }
+    }
+
+    fn is_mixed(&self) -> bool {
+        self.counts.len() > 1 && self.counts[0] == 1
+    }
+
+    /// Returns the number of runs behind the medians, if there are any. An interrupted command can leave two.
+    fn of_medians(&self) -> Option<String> {
+        let word = |&count: &usize| match count {
+            ..=1 => None,
+            2 => Some("two".to_owned()),
+            3 => Some("three".to_owned()),
+            _ => Some(count.to_string()),
+        };
+        let words = Vec::from_iter(self.counts.iter().filter_map(word));
+        (!words.is_empty()).then(|| words.join(" or "))
+    }
+
+    /// Returns the paragraph below a table. One without medians has none.
+    fn caption(&self) -> String {
+        match self.of_medians() {
+            None => String::new(),
+            Some(runs) if self.is_mixed() => format!("† The median of {runs} runs.\n\n"),
+            Some(runs) => format!("Each result is the median of {runs} runs.\n\n"),
+        }
+    }
+
+    /// Returns the README's sentences on its results.
+    fn summary(&self) -> String {
+        let Some(runs) = self.of_medians() else {
+            return "The results are from a single run.".into();
+        };
+        let which = if self.is_mixed() { "Some results" } else { "The results for `LeaseTable`" };
+        format!(
+            "{which} are medians of {runs} runs, taken minutes apart. \
+             A cell shows both times of the run with the median ratio."
+        )
     }
 }
 
@@ -166,9 +222,11 @@ enum Value {
     Losses,
     /// The largest ratio that the tables show for the cells that match this pattern.
     LargestRatio(&'static str),
-    /// A sentence with the command and the machine.
+    /// A sentence for each command, with its machine.
     Provenance,
     Machines,
+    /// Whether the results that the README quotes are medians.
+    Medians,
 }
 
 impl Value {
@@ -180,7 +238,7 @@ impl Value {
             Self::FastestPeer(cells) => {
                 cells.iter().map(|&it| (it.to_owned(), Field::Ratio)).collect()
             }
-            Self::Losses | Self::LargestRatio(_) | Self::Provenance | Self::Machines => Vec::new(),
+            Self::Losses | Self::LargestRatio(_) | Self::Provenance | Self::Machines | Self::Medians => Vec::new(),
         }
     }
 
@@ -213,6 +271,7 @@ impl Value {
             }
             Self::Provenance => results.provenance(),
             Self::Machines => results.machines(),
+            Self::Medians => Runs::of(&passages::SUMMARY.shown(), results).summary(),
             Self::Losses => losses::largest(results),
             Self::LargestRatio(pattern) => losses::largest_ratio(results, pattern),
         }
@@ -220,6 +279,11 @@ impl Value {
 }
 
 impl Passage {
+    /// Returns the cells and fields that it quotes.
+    fn shown(&self) -> Vec<(String, Field)> {
+        self.lines.iter().flat_map(|line| line.values).flat_map(Value::shown).collect()
+    }
+
     fn to_markdown(&self, results: &Results) -> String {
         let mut text = String::new();
         for line in self.lines {

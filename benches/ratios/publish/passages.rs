@@ -1,6 +1,6 @@
 //! The generated text outside the manual's tables: the words of each line, and the cells of its values.
 
-use super::Value::{Cell, FastestPeer, LargestRatio, Losses, Machines, Provenance, Versus};
+use super::Value::{Cell, FastestPeer, LargestRatio, Losses, Machines, Medians, Provenance, Versus};
 use super::results::Field::{Requests, Stalls};
 use super::{Line, Passage, Value};
 
@@ -88,6 +88,10 @@ pub(super) const SUMMARY: Passage = Passage {
             ],
         ),
         line(
+            "| The same, with a million keys | {} | {} | not measured | not measured |",
+            &[Versus("grant_release_key1m/best"), Versus("grant_release_key1m_t2/best")],
+        ),
+        line(
             "| Renew through the guard; peers look up the key | {} | {} | {} | {} |",
             &[
                 Versus("renew_key1k/best"),
@@ -125,8 +129,15 @@ pub(super) const SUMMARY: Passage = Passage {
         ),
         line("", &[]),
         line(
-            "Each is the time of one operation on one of 1,024 recurring keys, on {}.",
+            "Each is the time of one operation, on {}. There are 1,024 recurring keys, except in the second row.",
             &[Machines],
+        ),
+        line("{}", &[Medians]),
+        line("", &[]),
+        line(
+            "These peers never evict a key, count nothing, and report no expiry. \
+             The table can do all three, though in this test it only counts.",
+            &[],
         ),
         line(
             "A new key needs an insertion: the table's acquire and release then takes {} for sharded `HashMap`s. \

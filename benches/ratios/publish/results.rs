@@ -1,102 +1,139 @@
-//! The output of a run, which is the only source of the published results.
+//! The saved output of the benchmark, which is the only source of the published results.
 
 use std::env::consts::{ARCH, OS};
 use std::{fs, thread};
 
+use super::median;
 use crate::{load, path, save};
 
 const FILE: &str = "benches/ratios/results.txt";
-/// Starts a line with the command and the machine of a run.
+/// Starts a line with a command and its machine.
 const RUN: &str = "run ";
 /// Stands for the value of a missing cell.
 pub(super) const UNMEASURED: &str = "unmeasured";
 
 #[derive(Default)]
 pub(crate) struct Results {
-    /// The oldest comes first.
-    runs: Vec<Run>,
+    /// The oldest comes first. Each cell is in only one of them.
+    commands: Vec<Command>,
 }
 
-struct Run {
-    /// The command and the machine.
+struct Command {
+    /// The command line and the machine.
     heading: String,
-    /// The lines of each group of cells.
+    /// The lines of each group of cells. A group appears once for each of its runs.
     groups: Vec<String>,
+}
+
+impl Command {
+    fn cells(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.groups.iter().flat_map(|group| cells_in(group))
+    }
 }
 
 impl Results {
     /// Reads the file, in which blank lines separate the headings and the groups.
     pub(crate) fn load() -> Result<Self, String> {
         let text = load(&path(FILE))?.replace("\r\n", "\n");
-        let mut runs = Vec::new();
+        let mut commands = Vec::new();
         for paragraph in text.trim().split("\n\n") {
             if let Some(heading) = paragraph.strip_prefix(RUN) {
-                runs.push(Run { heading: heading.into(), groups: Vec::new() });
+                commands.push(Command { heading: heading.into(), groups: Vec::new() });
             } else {
-                let run = runs.last_mut().ok_or(format!("{FILE} must start with `{RUN}`"))?;
-                run.groups.push(paragraph.into());
+                let command = commands.last_mut().ok_or(format!("{FILE} must start with `{RUN}`"))?;
+                command.groups.push(paragraph.into());
             }
         }
-        Ok(Self { runs })
+        Ok(Self { commands })
     }
 
     pub(crate) fn save(&self) -> Result<(), String> {
-        let text = |run: &Run| format!("{RUN}{}\n\n{}\n", run.heading, run.groups.join("\n\n"));
-        let runs = Vec::from_iter(self.runs_with_results().map(text));
-        save(&path(FILE), &runs.join("\n"))
+        let text = |it: &Command| format!("{RUN}{}\n\n{}\n", it.heading, it.groups.join("\n\n"));
+        let commands = Vec::from_iter(self.commands_with_results().map(text));
+        save(&path(FILE), &commands.join("\n"))
     }
 
-    /// Starts a run on this machine.
-    pub(crate) fn start_run(&mut self, arguments: &str) {
+    /// Starts a command on this machine.
+    pub(crate) fn start_command(&mut self, arguments: &str) {
         let heading = format!("`cargo bench --bench ratios -- {arguments}` on {}", machine());
-        self.runs.push(Run { heading, groups: Vec::new() });
+        self.commands.push(Command { heading, groups: Vec::new() });
     }
 
-    /// Adds the output of a group to the current run, and removes the earlier outputs whose cells it all replaces.
+    /// Adds the output of a group to the current command, and removes its cells from the earlier ones.
     pub(crate) fn add_group(&mut self, lines: &str) {
-        let (current, earlier) = self.runs.split_last_mut().expect("a run has started");
-        let is_replaced = |cell: &str| cells_in(lines).any(|(name, _)| name == cell);
-        for run in earlier {
-            run.groups.retain(|group| !cells_in(group).all(|(name, _)| is_replaced(name)));
+        let (current, earlier) = self.commands.split_last_mut().expect("a command has started");
+        let is_replaced =
+            |line: &str| cells_in(line).any(|(old, _)| cells_in(lines).any(|(new, _)| new == old));
+        for command in earlier {
+            for group in &mut command.groups {
+                *group = Vec::from_iter(group.lines().filter(|line| !is_replaced(line))).join("\n");
+            }
+            command.groups.retain(|group| cells_in(group).next().is_some());
         }
         current.groups.push(lines.trim().into());
     }
 
-    fn runs_with_results(&self) -> impl Iterator<Item = &Run> {
-        self.runs.iter().filter(|run| !run.groups.is_empty())
+    fn commands_with_results(&self) -> impl Iterator<Item = &Command> {
+        self.commands.iter().filter(|command| !command.groups.is_empty())
     }
 
-    /// Returns the machines of the runs.
+    /// Returns the machines of the commands.
     pub(super) fn machines(&self) -> String {
-        let headings = self.runs_with_results().filter_map(|run| run.heading.split_once("` on "));
+        let headings = self.commands_with_results().filter_map(|it| it.heading.split_once("` on "));
         let mut machines = Vec::from_iter(headings.map(|(_, machine)| machine));
         machines.dedup();
         machines.join(" and ")
     }
 
-    /// Returns a sentence that names every run with results here.
+    /// Returns a sentence for each command with results here.
     pub(super) fn provenance(&self) -> String {
-        let runs = Vec::from_iter(self.runs_with_results().map(|run| run.heading.as_str()));
-        if runs.is_empty() {
+        let mut commands = self.commands_with_results();
+        let Some(first) = commands.next() else {
             return "`cargo bench --bench ratios -- --publish` fills these tables.".into();
+        };
+        let mut text = format!("Measured by {}.", first.heading);
+        for command in commands {
+            let which = self.describe_cells_of(command);
+            text += &format!("\nLater, {} measured {which}.", command.heading);
         }
-        format!("Measured by {}.", runs.join(", and then "))
+        text
     }
 
-    /// Returns the fields in the latest line of a cell.
-    fn fields(&self, cell: &str) -> Option<&str> {
-        let groups = self.runs.iter().flat_map(|run| &run.groups);
-        let mut cells = groups.rev().flat_map(|group| cells_in(group));
-        cells.find(|&(name, _)| name == cell).map(|(_, fields)| fields)
+    /// Returns words by which a reader can find the cells of a command.
+    fn describe_cells_of(&self, command: &Command) -> &'static str {
+        let is_own = |cell: &str| command.cells().any(|(own, _)| own == cell);
+        let mut all = self.commands.iter().flat_map(Command::cells);
+        if all.all(|(cell, _)| is_own(cell) == (self.runs(cell) > 1)) {
+            "the results that are marked as medians of several runs, and no others"
+        } else {
+            "the cells that `benches/ratios/results.txt` lists under that command"
+        }
+    }
+
+    /// Returns the fields of a cell in each of its runs.
+    fn fields_by_run(&self, cell: &str) -> Vec<&str> {
+        let cells = self.commands.iter().flat_map(Command::cells);
+        cells.filter(|&(name, _)| name == cell).map(|(_, fields)| fields).collect()
+    }
+
+    /// Returns how often a cell was measured.
+    pub(super) fn runs(&self, cell: &str) -> usize {
+        self.fields_by_run(cell).len()
+    }
+
+    /// Returns the fields of a cell, which are medians if it has several runs.
+    fn fields(&self, cell: &str) -> Option<String> {
+        let runs = self.fields_by_run(cell);
+        (!runs.is_empty()).then(|| median::of_runs(cell, &runs))
     }
 
     pub(crate) fn has(&self, cell: &str) -> bool {
-        self.fields(cell).is_some()
+        self.runs(cell) > 0
     }
 
     /// Returns the crate that was the fastest peer in a cell, if its line names one.
-    pub(super) fn peer(&self, cell: &str) -> Option<&str> {
-        self.fields(cell)?.split_once(" peer ").map(|(_, peer)| peer)
+    pub(super) fn peer(&self, cell: &str) -> Option<String> {
+        self.fields(cell)?.split_once(" peer ").map(|(_, peer)| peer.to_owned())
     }
 
     /// Returns a value as the pages show it.
@@ -105,13 +142,14 @@ impl Results {
         let text = field.format(value);
         if let Field::NamedBaseline = field {
             let (_, baseline) = cell.split_once('/').expect("the cell has a baseline");
-            return format!("`{}`, {text}", self.peer(cell).unwrap_or(baseline));
+            return format!("`{}`, {text}", self.peer(cell).as_deref().unwrap_or(baseline));
         }
         text
     }
 
     pub(super) fn get(&self, cell: &str, field: Field) -> Option<f64> {
-        let mut words = self.fields(cell)?.split(' ');
+        let fields = self.fields(cell)?;
+        let mut words = fields.split(' ');
         if let Some(name) = field.name() {
             words.find(|word| *word == name)?;
         }
