@@ -1,7 +1,7 @@
 //! Threads own partitions in a `LeaseTable`, and a supervisor reassigns those of a worker that fails. `docs/table.md` quotes it.
 //!
 //! One worker panics. Another hangs, and resumes after it was replaced. Each record must still be stored exactly once.
-//! `cargo test --example table` runs the supervisor beside other users of the table, and with workers that fail to start.
+//! `cargo test --example table` runs the supervisor beside other users of the table, and with workers that start slowly or fail to.
 
 #[cfg(test)]
 #[path = "table/tests.rs"]
@@ -22,14 +22,20 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 const WORKERS: usize = 4;
 const PARTITIONS: usize = 8;
 const TERM: Duration = Duration::from_millis(500);
-const FIRST_TERM: Duration = Duration::from_secs(2); // Covers a worker's startup.
+const FIRST_TERM: Duration = Duration::from_secs(2); // Covers a worker's startup and every `open`.
 const POLL: Duration = Duration::from_millis(10);
 
-#[derive(Default)]
 struct Shared {
     table: LeaseTable<usize>,
-    logs: [Fenced<Vec<String>>; PARTITIONS], // Or `Fenced::new(value)` for each.
+    logs: Vec<Fenced<Vec<String>>>, // One for each partition.
     stop: AtomicBool,
+}
+
+impl Shared {
+    fn new(partitions: usize) -> Self {
+        let logs = (0..partitions).map(|_| Fenced::new(Vec::new())).collect();
+        Self { table: LeaseTable::new(), logs, stop: AtomicBool::new(false) }
+    }
 }
 
 fn work(shared: &Shared, inbox: &Receiver<(usize, Grant)>) -> Result<(), Error> {
@@ -39,8 +45,7 @@ fn work(shared: &Shared, inbox: &Receiver<(usize, Grant)>) -> Result<(), Error> 
         match inbox.try_recv() {
             Ok((partition, grant)) => {
                 let Ok(lease) = LeaseGuard::from_grant(&shared.table, grant) else { continue };
-                // Shorten the first term, which `renew` would not do. A loss shows at the next renewal.
-                _ = shared.table.set_term(&partition, lease.token(), TERM);
+                open(shared, partition); // Your setup of a partition, such as opening its file.
                 owned.push((partition, lease));
                 continue;
             }
@@ -48,7 +53,8 @@ fn work(shared: &Shared, inbox: &Receiver<(usize, Grant)>) -> Result<(), Error> 
             Err(TryRecvError::Empty) => thread::sleep(POLL),
         }
         for (partition, lease) in &owned {
-            lease.renew(TERM)?;
+            // The heartbeat. Unlike `renew`, it also shortens the first term.
+            shared.table.set_term(partition, lease.token(), TERM)?;
             let log = &shared.logs[*partition];
             // Read with `write`, so that the previous owner is fenced off before the read.
             let offset = log.write(lease.token(), |log| log.len())?;
@@ -67,6 +73,7 @@ struct Worker {
 impl Worker {
     fn spawn(shared: Arc<Shared>) -> Self {
         let id = HolderId::mint();
+        // Unbounded: the full inbox of a hung worker would block the supervisor in `send`.
         let (sender, inbox) = mpsc::channel();
         thread::spawn(move || {
             if let Err(error) = work(&shared, &inbox) {
@@ -91,7 +98,7 @@ impl Worker {
 fn supervise(shared: &Arc<Shared>) -> Result<(), Error> {
     let mut workers = Vec::from_iter((0..WORKERS).map(|_| Worker::spawn(shared.clone())));
     while !shared.stop.load(Relaxed) && !shared.table.is_closed() {
-        for partition in (0..PARTITIONS).filter(|key| shared.table.inspect(key).is_none()) {
+        for partition in (0..shared.logs.len()).filter(|key| shared.table.inspect(key).is_none()) {
             let worker = &mut workers[partition % WORKERS];
             if worker.grants.iter().any(|grant| shared.table.check(*grant).is_err()) {
                 eprintln!("replacing worker {}, which has lost a lease", worker.id);
@@ -110,6 +117,11 @@ fn supervise(shared: &Arc<Shared>) -> Result<(), Error> {
 fn start_up(_shared: &Shared) {
     #[cfg(test)]
     tests::start_up(_shared);
+}
+
+fn open(_shared: &Shared, _partition: usize) {
+    #[cfg(test)]
+    tests::open(_shared);
 }
 
 /// The offset at which partition 0 hangs and partition 1 panics, once each.
@@ -142,7 +154,7 @@ fn wait_until(what: &str, is_done: impl Fn() -> bool) {
 }
 
 fn main() -> Result<(), Error> {
-    let shared = Arc::new(Shared::default());
+    let shared = Arc::new(Shared::new(PARTITIONS));
     let supervisor = thread::spawn({
         let shared = shared.clone();
         move || supervise(&shared)

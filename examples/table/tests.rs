@@ -1,7 +1,7 @@
 //! The clock is real, so an overloaded machine can expire any short lease. Each test therefore waits for progress, and
 //! tolerates further restarts. A lease that must not expire lasts an hour.
 
-use std::sync::Mutex;
+use std::sync::{Mutex, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
@@ -24,11 +24,24 @@ pub(super) fn start_up(shared: &Shared) {
     }
 }
 
-/// Returns a new state, and turns off the faults that `main` shows.
+/// The table whose partitions are slow to open.
+static SLOW_TO_OPEN: OnceLock<TableId> = OnceLock::new();
+
+pub(super) fn open(shared: &Shared) {
+    if SLOW_TO_OPEN.get() == Some(&shared.table.id()) {
+        thread::sleep(Duration::from_millis(300));
+    }
+}
+
 fn new_shared() -> Arc<Shared> {
+    with_partitions(PARTITIONS)
+}
+
+/// Returns a new state, and turns off the faults that `main` shows.
+fn with_partitions(partitions: usize) -> Arc<Shared> {
     HAS_HUNG.store(true, Relaxed);
     HAS_PANICKED.store(true, Relaxed);
-    Arc::default()
+    Arc::new(Shared::new(partitions))
 }
 
 struct Service {
@@ -141,6 +154,24 @@ fn a_worker_can_take_more_than_a_term_to_start() {
     service.stop();
 }
 
+/// Each worker opens four partitions, which takes more than two terms, and less than the first term.
+#[test]
+fn a_worker_can_take_more_than_a_term_to_open_its_partitions() {
+    let partitions = 4 * WORKERS;
+    let shared = with_partitions(partitions);
+    SLOW_TO_OPEN.set(shared.table.id()).unwrap();
+    let service = Service::start(shared);
+    service.expect_progress(0..partitions);
+    service.stop();
+}
+
+#[test]
+fn there_can_be_64_partitions() {
+    let service = Service::start(with_partitions(64));
+    service.expect_progress(0..64);
+    service.stop();
+}
+
 #[test]
 fn closing_the_table_ends_the_supervisor_and_the_workers() {
     let service = Service::running();
@@ -190,7 +221,7 @@ fn a_failed_startup_is_retried_but_not_at_once() {
 #[test]
 fn an_assignment_skips_a_full_table() {
     let table = LeaseTable::builder().max_capacity(1).build().unwrap();
-    let shared = Arc::new(Shared { table, ..Shared::default() });
+    let shared = Arc::new(Shared { table, ..Shared::new(PARTITIONS) });
     let mut worker = Worker::spawn(shared.clone());
     let _lease = shared.table.try_acquire(&PARTITIONS, HolderId::mint(), HOUR).unwrap();
     worker.assign(&shared, 0).unwrap();
