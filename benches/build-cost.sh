@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Prints the table of "Build cost" in docs/performance.md: release builds of a one-line program, beside the same with moka.
+# Prints the table of "Build cost" in benches/README.md: release builds of a one-line program, beside the same with moka.
 set -euo pipefail
 repository=$(cd "$(dirname "$0")/.." && pwd)
 scratch=$(mktemp -d)

@@ -70,7 +70,8 @@ pub(crate) const GROUPS: &[Group] = &[
     Group::plain("lapse.rs", lapse::lapses).with_table_in("lapse_table_"),
     Group::plain("large/pairs.rs", pairs::time_in_pools).with_table_in("large_pool_table_"),
     Group::plain("keyed/footprint.rs", footprint::footprint),
-    Group::plain("turnover.rs", |report, _| turnover::turnover(report)).with_table_in("turnover_table_"),
+    Group::plain("turnover.rs", |report, _| turnover::turnover(report))
+        .with_table_in("turnover_table_"),
 ];
 
 /// What the process of a group has printed.

@@ -14,7 +14,8 @@ impl Report {
     /// Returns whether the cell was selected.
     pub(crate) fn wants(&self, name: &str) -> bool {
         let is_listed = |names: &Vec<String>| names.iter().any(|it| it == name);
-        self.substrings.iter().all(|it| name.contains(it)) && self.among.as_ref().is_none_or(is_listed)
+        self.substrings.iter().all(|it| name.contains(it))
+            && self.among.as_ref().is_none_or(is_listed)
     }
 
     /// Prints a cell that compares two times.

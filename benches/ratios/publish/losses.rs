@@ -1,11 +1,11 @@
 //! Picks the README's losses: the largest ratios of our run time to a peer's, among all that the pages show.
 //!
 //! A comparison counts wherever it appears: as a ratio, as two times, in the chart, or in a handwritten table of
-//! `docs/performance.md`. A new field does not compile until [`Comparison::shown_by`] classifies it. A new baseline,
+//! `docs/performance.md` or `benches/README.md`. A new field does not compile until [`Comparison::shown_by`] classifies it. A new baseline,
 //! subject or handwritten table panics until it is listed here.
 
 use super::results::{Field, Results, UNMEASURED, duration};
-use super::{MANUAL, PERFORMANCE, Passage, Table, chart};
+use super::{BENCHES, MANUAL, PERFORMANCE, Passage, Table, chart};
 use crate::tail::{self, Subject};
 use crate::{load, path};
 
@@ -200,8 +200,9 @@ impl Comparison {
     }
 
     fn handwritten() -> Vec<Self> {
-        let page = load(&path(PERFORMANCE.file)).expect("the page is in the repository");
-        let lines = Vec::from_iter(page.lines());
+        let read = |file| load(&path(file)).expect("the page is in the repository");
+        let pages = [PERFORMANCE.file, BENCHES.file].map(read).join("\n");
+        let lines = Vec::from_iter(pages.lines());
         let is_row = |line: &str| line.starts_with('|');
         let mut all = Vec::new();
         // A marker joins the generated table below it, so only a handwritten one starts with a row.
@@ -323,7 +324,7 @@ pub(super) fn largest(results: &Results) -> String {
 
 /// Returns the cells that the tables show, and that match a pattern.
 pub(super) fn cells_like(pattern: &str) -> Vec<String> {
-    let entries = PERFORMANCE.tables.iter().flat_map(Table::shown);
+    let entries = MANUAL.iter().flat_map(|page| page.tables).flat_map(Table::shown);
     entries.map(|(cell, _)| cell).filter(|cell| matches(pattern, cell)).collect()
 }
 

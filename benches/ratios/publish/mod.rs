@@ -1,4 +1,4 @@
-//! Writes results into the README and the manual.
+//! Writes results into the README, the manual and `benches/README.md`.
 //!
 //! A page marks the place of each table or passage with `<!-- ratios: NAME -->` and `<!-- end -->`. What is between them is
 //! replaced, so change its words in [`tables`] or [`passages`]. `--publish --only no_cell` then rewrites the pages without
@@ -21,11 +21,16 @@ pub(crate) const README: Page =
 const PERFORMANCE: Page = Page {
     file: "docs/performance.md",
     tables: tables::PERFORMANCE,
-    passages: &[passages::RUN, passages::OVERVIEW, passages::EXCLUSIONS],
+    passages: &[passages::RUN, passages::OVERVIEW],
+};
+const BENCHES: Page = Page {
+    file: "benches/README.md",
+    tables: tables::BENCHES,
+    passages: &[passages::RUN, passages::EXCLUSIONS],
 };
 const OPERATIONS: Page =
     Page { file: "docs/operations.md", tables: &[tables::TURNOVER], passages: &[] };
-pub(crate) const MANUAL: &[Page] = &[README, PERFORMANCE, OPERATIONS];
+pub(crate) const MANUAL: &[Page] = &[README, PERFORMANCE, BENCHES, OPERATIONS];
 
 /// Returns the names of the cells that a run measures for these pages and the chart.
 pub(crate) fn cells(pages: &[Page]) -> Vec<String> {
@@ -238,7 +243,11 @@ impl Value {
             Self::FastestPeer(cells) => {
                 cells.iter().map(|&it| (it.to_owned(), Field::Ratio)).collect()
             }
-            Self::Losses | Self::LargestRatio(_) | Self::Provenance | Self::Machines | Self::Medians => Vec::new(),
+            Self::Losses
+            | Self::LargestRatio(_)
+            | Self::Provenance
+            | Self::Machines
+            | Self::Medians => Vec::new(),
         }
     }
 

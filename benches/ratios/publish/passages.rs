@@ -1,6 +1,8 @@
 //! The generated text outside the manual's tables: the words of each line, and the cells of its values.
 
-use super::Value::{Cell, FastestPeer, LargestRatio, Losses, Machines, Medians, Provenance, Versus};
+use super::Value::{
+    Cell, FastestPeer, LargestRatio, Losses, Machines, Medians, Provenance, Versus,
+};
 use super::results::Field::{Requests, Stalls};
 use super::{Line, Passage, Value};
 
@@ -159,7 +161,7 @@ pub(super) const SUMMARY: Passage = Passage {
             ],
         ),
         line("", &[]),
-        line("**Our three [largest losses](docs/performance.md#largest-losses)** to a peer:", &[]),
+        line("**Our three [largest losses](benches/README.md#largest-losses)** to a peer:", &[]),
         line("", &[]),
         line("{}", &[Losses]),
     ],

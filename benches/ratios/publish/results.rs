@@ -40,7 +40,8 @@ impl Results {
             if let Some(heading) = paragraph.strip_prefix(RUN) {
                 commands.push(Command { heading: heading.into(), groups: Vec::new() });
             } else {
-                let command = commands.last_mut().ok_or(format!("{FILE} must start with `{RUN}`"))?;
+                let command =
+                    commands.last_mut().ok_or(format!("{FILE} must start with `{RUN}`"))?;
                 command.groups.push(paragraph.into());
             }
         }

@@ -3,10 +3,9 @@
 use super::results::Field;
 use super::{Column, Table};
 
-pub(super) const PERFORMANCE: &[Table] = &[
-    TABLE_OPERATIONS,
-    TABLE,
-    OBSERVED,
+pub(super) const PERFORMANCE: &[Table] = &[TABLE_OPERATIONS, TABLE, OBSERVED];
+
+pub(super) const BENCHES: &[Table] = &[
     CALLS,
     RENEWALS,
     MILLION,
