@@ -219,6 +219,7 @@ pub(crate) mod modelled {
 
     impl WindowModel {
         /// Opens the window while the counter is at this tick.
+        #[allow(clippy::missing_panics_doc, reason = "the rate is a valid constant")]
         pub fn new(tick: u64) -> Self {
             let machine = Machine { counter: Cell::new(tick), os: Cell::new(0) };
             let rate = TickRate::from_nanos(1_000_000).expect("1 ms is a valid tick");
