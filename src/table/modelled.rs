@@ -68,6 +68,19 @@ impl<K: Key, S: BuildHasher, C> LeaseTable<K, S, C> {
         engine.shard(hash).replace_evicting_idle(page, &engine.ctx(engine.clock.now(), &pinned));
     }
 
+    /// Replaces the page of a key, and keeps what was used within the retention.
+    #[doc(hidden)]
+    pub fn replace_beside(&self, key: &K)
+    where
+        C: crate::clock::Clock,
+    {
+        let engine = &self.engine;
+        let pinned = engine.pin();
+        let hash = Hash::of(&engine.hasher, key);
+        let page = engine.page(hash, &pinned);
+        engine.shard(hash).replace_page(page, &engine.ctx(engine.clock.now(), &pinned));
+    }
+
     /// Uses up the ticks of a key's page, so that the page must restart before its next life.
     #[doc(hidden)]
     pub fn wear_out_beside(&self, key: &K) {
@@ -116,6 +129,13 @@ impl<K: Key, S: BuildHasher, C> LeaseTable<K, S, C> {
             hazard.protect(ptr::without_provenance(page));
             None::<()>
         });
+    }
+
+    /// Returns whether a pin of the calling thread protects anything.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_pinned(&self) -> bool {
+        self.engine.stripes.mine().is_some_and(|stripe| stripe.try_take_hazard().is_none())
     }
 
     /// Moves the calling thread's hazard pointer off its page, as a peek at another page does.

@@ -1,5 +1,7 @@
 //! `LeaseTable`: its pages, wait queues, sweeps and events, and the clocks.
 
+use std::cell::Cell;
+use std::hash::{Hash, Hasher};
 use std::pin::pin;
 use std::sync::{Barrier, mpsc};
 use std::thread;
@@ -77,6 +79,58 @@ fn string_keys_race_with_replacements_of_their_page() {
         }
     });
     assert!(table.stats().evictions >= ROUNDS, "each replacement evicts the dead slot");
+}
+
+/// A key whose next comparison can wait while another thread takes a turn.
+#[derive(Clone, Eq)]
+struct Stalling(String);
+
+thread_local!(static STALLS: Cell<bool> = const { Cell::new(false) });
+static TURN: Barrier = Barrier::new(2);
+
+impl PartialEq for Stalling {
+    fn eq(&self, other: &Self) -> bool {
+        // Borrowed before the stall, so that a memory checker also notices if the text is freed.
+        let text = self.0.as_str();
+        if STALLS.take() {
+            TURN.wait();
+            TURN.wait();
+        }
+        text == other.0
+    }
+}
+
+impl Hash for Stalling {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.0.hash(state);
+    }
+}
+
+/// Only the hazard pointer of the linked peek keeps the compared key from being freed.
+#[test]
+fn a_comparison_stalls_while_its_page_is_replaced() {
+    /// Enough for the retired pages to be reused.
+    const REPLACEMENTS: usize = 16;
+    let table = LeaseTable::<Stalling>::builder().small().build().unwrap();
+    let [report, worn] = ["report", "worn"].map(|name| Stalling(name.into()));
+    let touch = |key| drop(table.try_acquire(key, HolderId::mint(), TERM).unwrap());
+    on_two_threads(|number| {
+        if number == 0 {
+            // A thread's first call pins, so only the second one relies on the peek.
+            touch(&report);
+            STALLS.set(true);
+            touch(&report);
+        } else {
+            TURN.wait();
+            for _ in 0..REPLACEMENTS {
+                // The second grant finds the slot dead, and replaces the page.
+                touch(&worn);
+                touch(&worn);
+                assert!(table.skip_stamps(&worn, 1));
+            }
+            TURN.wait();
+        }
+    });
 }
 
 /// Integer keys are compared without a pin.

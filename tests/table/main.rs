@@ -16,6 +16,7 @@ mod events;
 mod guards;
 mod history;
 mod key_code;
+mod linked;
 mod manual_sweeps;
 mod races;
 mod receiving;

@@ -5,6 +5,7 @@
 //! outcomes were reached. Run with `RUSTFLAGS="--cfg leasehold_loom"`, in release.
 
 mod by_key;
+mod frozen;
 mod hand_overs;
 mod hazards;
 mod leases;
@@ -16,6 +17,7 @@ mod pages;
 mod restarts;
 mod reuse;
 mod shared_thread;
+mod stalling;
 mod sweeper;
 mod sweeps;
 mod waiters;

@@ -10,12 +10,15 @@ use std::ptr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
 use leasehold::clock::ManualClock;
-use leasehold::table::{LeaseGuard, Revoke, TryAcquireError};
+use leasehold::table::{Causes, LeaseGuard, LeaseTable, Revoke, TryAcquireError};
 use leasehold::{IntoKey, Leases, Token};
 use loom::thread;
 
+use crate::owned::Owning;
+use crate::stalls::at_each_load;
 use crate::support::{
     AnyKey, Identity, Name, Peek, TERM, Table, explore, holder, keys_at, table, table_of,
 };
@@ -303,6 +306,32 @@ fn release_after_a_failed_link_against_restart() {
     stall_at_each_load::<Name>(Word::Held, Before::FailedLink, |Scene { lease, start, .. }| {
         start();
         drop(lease);
+    });
+}
+
+/// After a restart, a draft can have a lease's very word in the slot that its handle remembers. A reported release must
+/// not end that copy, which may be thrown away (invariant P7).
+#[test]
+fn reported_release_against_a_draft_after_a_restart() {
+    leasehold::fence_hazard_pointers();
+    at_each_load(|stall| {
+        let builder = LeaseTable::builder().shards(1).hasher(Identity).clock(ManualClock::new());
+        let builder = builder.retention(Duration::ZERO).sweep_by_hand();
+        let table: Table = builder.events(Causes::ALL).listener(|_| ()).build().unwrap();
+        let lease = table.try_acquire_owned(&1, holder(1), TERM).unwrap();
+        let first = table.place_of(&1).page;
+        table.wear_out_beside(&1);
+        table.evict_beside(&1);
+        table.forget_last_peek();
+        table.refill_spare_pages();
+        // SAFETY: it is a page of this table.
+        assert!(unsafe { table.has_restarted(first) });
+        let other = table.clone();
+        let releaser = stall.spawn(move || (lease.release(), other.inspect(&1)));
+        // The draft of this replacement is the first page.
+        table.evict_beside(&1);
+        assert_eq!(releaser.join(), (Ok(()), None));
+        assert_eq!(table.inspect(&1), None);
     });
 }
 
