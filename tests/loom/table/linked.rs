@@ -64,6 +64,14 @@ fn renewal_against_reuse() {
 }
 
 #[test]
+fn release_against_reuse() {
+    against_reuse(|Scene { table, token, .. }| {
+        table.release_by_key(&KEY, token).unwrap();
+        table.try_acquire(&KEY, holder(2), TERM).unwrap().into_grant();
+    });
+}
+
+#[test]
 fn takeover_against_reuse() {
     against_reuse(|Scene { table, clock, token }| {
         clock.advance(2 * TERM);
@@ -109,6 +117,11 @@ fn rejection_against_another_range() {
 #[test]
 fn renewal_against_another_range() {
     against_another_range(|table, key, token| table.renew_by_key(&key, token, 2 * TERM).unwrap());
+}
+
+#[test]
+fn release_against_another_range() {
+    against_another_range(|table, key, token| table.release_by_key(&key, token).unwrap());
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! outcomes were reached. Run with `RUSTFLAGS="--cfg leasehold_loom"`, in release.
 
 mod by_key;
+mod drafts;
 mod frozen;
 mod hand_overs;
 mod hazards;
@@ -20,5 +21,6 @@ mod shared_thread;
 mod stalling;
 mod sweeper;
 mod sweeps;
+mod takeovers;
 mod waiters;
 mod waiting;

@@ -193,6 +193,27 @@ fn grant_to_a_holder_against_restart() {
 }
 
 #[test]
+fn takeover_by_key_against_restart() {
+    each_key_against_restart!(Word::Overdue, |Scene { table, old, lease, start, .. }| {
+        lease.unwrap().into_grant();
+        start();
+        let token = table.try_acquire(&old, holder(3), TERM).unwrap().into_grant().token();
+        assert_eq!(table.inspect(&old).map(|lease| lease.token), Some(token));
+    });
+}
+
+#[test]
+fn takeover_by_resource_against_restart() {
+    each_key_against_restart!(Word::Overdue, |Scene { table, old, lease, start, .. }| {
+        lease.unwrap().into_grant();
+        let resource = table.resource(&old).unwrap();
+        start();
+        let token = resource.try_acquire(holder(3), TERM).unwrap().into_grant().token();
+        assert_eq!(table.inspect(&old).map(|lease| lease.token), Some(token));
+    });
+}
+
+#[test]
 fn rejection_by_key_against_restart() {
     each_key_against_restart!(Word::Held, |Scene { table, old, lease, start, .. }| {
         let token = lease.unwrap().into_grant().token();
@@ -288,6 +309,15 @@ fn renewal_by_key_against_restart() {
         let token = lease.unwrap().into_grant().token();
         start();
         _ = table.renew_by_key(&old, token, 2 * TERM);
+    });
+}
+
+#[test]
+fn release_by_key_against_restart() {
+    each_key_against_restart!(Word::Held, |Scene { table, old, lease, start, .. }| {
+        let token = lease.unwrap().into_grant().token();
+        start();
+        _ = table.release_by_key(&old, token);
     });
 }
 

@@ -5,10 +5,12 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
+use leasehold::Token;
 use leasehold::clock::ManualClock;
 use leasehold::table::{LeaseTable, Revoke, TryAcquireError};
 use loom::thread;
 
+use crate::stalls::at_each_load;
 use crate::support::{
     AnyKey, Collide, Hooked, Identity, Name, Peek, TERM, Table, assert_full, explore, holder,
     keys_at, table, table_of, table_with, touch,
@@ -175,6 +177,42 @@ fn repeated_peek<K: AnyKey>() {
     let was_reused = was_reused.lock().unwrap();
     assert!(was_reused[0], "an idle hazard pointer holds back only a worn page");
     assert!(was_reused.contains(&false), "an active one holds back any page");
+}
+
+/// Stalls a call by key, while the key is evicted and returns to its slot in the page's next life. The new lease has the
+/// old one's stamp, so only an identity that is loaded after the word tells their tokens apart (invariant P4).
+fn old_token_against_reuse<K: AnyKey>(call: fn(&Table<K>, K, Token)) {
+    leasehold::fence_hazard_pointers();
+    at_each_load(move |stall| {
+        let key = K::from(1);
+        let table: Table<K> = table_of(Identity, &ManualClock::new());
+        let old = table.try_acquire(&key, holder(1), TERM).unwrap().into_grant().token();
+        // SAFETY: it is a page of this table.
+        unsafe { Peek::Repeated.prepare(&table, table.place_of(&key).page) };
+        let other = table.clone();
+        let rival = stall.spawn(move || {
+            _ = other.revoke(&key, Revoke::Now);
+            other.evict_beside(&key);
+            other.evict_beside(&key);
+            take(&other, 1, 2);
+            other.inspect(&key)
+        });
+        call(&table, key, old);
+        let new = rival.join();
+        assert_eq!(table.inspect(&key), new, "the new lease is unchanged");
+    });
+}
+
+#[test]
+fn renewal_by_key_against_reuse() {
+    old_token_against_reuse::<u64>(|table, key, old| _ = table.renew_by_key(&key, old, 2 * TERM));
+    old_token_against_reuse::<Name>(|table, key, old| _ = table.renew_by_key(&key, old, 2 * TERM));
+}
+
+#[test]
+fn release_by_key_against_reuse() {
+    old_token_against_reuse::<u64>(|table, key, old| _ = table.release_by_key(&key, old));
+    old_token_against_reuse::<Name>(|table, key, old| _ = table.release_by_key(&key, old));
 }
 
 /// A thread grants without a pin, and stores its holder id. Then its page begins another life, with another lease in the
