@@ -18,6 +18,7 @@ mod history;
 mod key_code;
 mod linked;
 mod manual_sweeps;
+mod peeks;
 mod races;
 mod receiving;
 mod recorded;
