@@ -20,7 +20,7 @@ use core::hash::BuildHasher;
 use core::time::Duration;
 
 use crate::clock::Clock;
-use crate::counters::stripes::Peek;
+use crate::counters::stripes::{Peek, Tally};
 use crate::error::TryAcquireError;
 use crate::id::HolderId;
 use crate::key::into_key::IntoKey;
@@ -211,7 +211,14 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     {
         let pinned = self.pin();
         let start = self.start_search(hash, &pinned);
-        self.search_and_acquire(start, hash, key, (holder, ticks), now, &pinned)
+        self.search_and_acquire(
+            start,
+            hash,
+            key,
+            (holder, ticks),
+            now,
+            (&pinned, self.stripes.tally()),
+        )
     }
 
     /// Adds a pin to a linked peek, and continues where that has stopped.
@@ -234,7 +241,15 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let page = linked.page();
         match resume {
             Resume::Searching(start) => {
-                self.search_and_acquire((page, start), hash, key, (holder, ticks), now, pinned)
+                let tally = self.stripes.tally_of(linked.peek());
+                self.search_and_acquire(
+                    (page, start),
+                    hash,
+                    key,
+                    (holder, ticks),
+                    now,
+                    (pinned, tally),
+                )
             }
             Resume::AtSlot(index, word) => {
                 let first = now.map(|now| (SlotRef::new(page, index, word), now));
@@ -270,7 +285,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         key: &Q,
         (holder, ticks): (HolderId, u64),
         now: Option<u64>,
-        pinned: &Pinned,
+        (pinned, tally): (&Pinned, Tally<'_>),
     ) -> Result<Handle, TryAcquireError>
     where
         K: Borrow<Q>,
@@ -280,7 +295,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let Some((found, now)) = self.find_or_insert_once(start, hash, key, now, pinned) else {
             return self.acquire_in(None, hash, key, (holder, ticks), pinned);
         };
-        match self.decide(found, hash, Request { holder, ticks, now }, self.stripes.tally()) {
+        match self.decide(found, hash, Request { holder, ticks, now }, tally) {
             Decision::Granted(handle) => Ok(handle),
             _ => self.acquire_in(Some((found, now)), hash, key, (holder, ticks), pinned),
         }

@@ -41,15 +41,12 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         seen: InsertionWord,
         shard: &Shard<K>,
     ) -> BeforeInsertion {
-        let count = seen.count();
-        if count >= CHURN_INSERTIONS_MAX && self.admission.is_evicting() {
+        if seen.count() >= CHURN_INSERTIONS_MAX && self.admission.is_evicting() {
             return BeforeInsertion::Replace;
         }
         // Only once in a life of the page, as the caller then scans all slots.
-        if count == SPARSE_KEYS_MAX
-            && shard.is_sparse(&self.limits)
-            && !self.admission.is_evicting()
-        {
+        let is_at_half = seen == InsertionWord::with_count(SPARSE_KEYS_MAX);
+        if is_at_half && shard.is_sparse(&self.limits) && !self.admission.is_evicting() {
             return BeforeInsertion::SplitIfHalfFull;
         }
         BeforeInsertion::Nothing

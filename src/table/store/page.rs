@@ -687,7 +687,7 @@ impl<K> Page<K> {
 
     /// Publishes the announced slot, and clears the announcement. Any thread may do this, which is step 5 of an
     /// insertion.
-    #[inline]
+    #[inline(always)]
     fn publish(&self, announced: InsertionWord, slot: usize) {
         self.slots[slot].publish();
         self.clear_announcement(announced);
