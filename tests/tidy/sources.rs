@@ -87,5 +87,5 @@ pub(crate) fn pages_in(folders: &[&str]) -> Vec<Source> {
 /// Returns the pages, the documents in the root folder, and those beside code.
 pub(crate) fn documents() -> impl Iterator<Item = Source> {
     let at_root = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"].map(Source::read);
-    pages().into_iter().chain(at_root).chain(pages_in(&["examples/demos/service"]))
+    pages().into_iter().chain(at_root).chain(pages_in(&["benches", "examples/demos/service"]))
 }
