@@ -24,6 +24,8 @@ mod receiving;
 mod recorded;
 mod regressions;
 mod revoking;
+#[cfg(not(leasehold_tiny))]
+mod splits;
 mod stress;
 mod subscribing;
 mod sweeper;
