@@ -45,7 +45,7 @@ use crate::sync::std_arc::Arc;
 /// | machine suspended | by hardware: time stops or continues | time stops on Linux and macOS, continues on Windows | time stops | no effect |
 /// | process stopped | time continues | time continues | time stops | no effect |
 /// | steps back | by at most 125 ms, [if the counter does](QuantaClock#monotonicity) | never | never | when the test says so |
-/// | across cores | as consistent as the counters, and always within 125 ms | as consistent as the OS clock | one shared value | one shared value, with an optional skew per thread |
+/// | across cores | as consistent as the counters | as consistent as the OS clock | one shared value | one shared value, with an optional skew per thread |
 ///
 /// [`BootClock`], which remote leases use, behaves like `StdClock` but also counts the time in suspend.
 ///

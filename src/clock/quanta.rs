@@ -22,10 +22,11 @@ use crate::threads::fork::SetUp;
 /// The clock never steps back by more than 125 ms, even if the counter does. A counter can restart from zero when the
 /// machine resumes from a suspend, fall when a virtual machine is migrated, or lag on one core. Once a reading shows
 /// that, the whole process continues on the system's monotonic clock, at the same tick rate. Leases and timeouts then
-/// still expire on time. The change is permanent, and readings take two to three times as long afterwards.
+/// still expire. The change is permanent, and readings take two to three times as long afterwards.
 ///
-/// The change can move the clock forward by up to 125 ms, plus the time that the counter has lost against the system's
-/// clock. Readings are lock-free, and write to shared memory about ten times a second.
+/// The time since the last reading counts as the system's clock has measured it. The change can add up to 125 ms to
+/// that, and so end leases that much early, once. Readings are lock-free, and write to shared memory about ten times a
+/// second.
 ///
 /// # Limits
 ///
@@ -33,15 +34,15 @@ use crate::threads::fork::SetUp;
 ///   a way that preemption cannot distort. The error is at most 0.05%, unless the OS clock is too coarse to show that.
 ///   The rate is the same for every table of the process, and is not corrected later. An implausible result (below 10
 ///   kHz, above 128 GHz) is replaced by 1 GHz.
-/// - **Suspension depends on the hardware.** The time in suspend counts if the counter keeps running. Otherwise it counts
-///   only if it does for [`StdClock`](super::StdClock).
+/// - **Suspension depends on the hardware.** The time in suspend counts if the counter keeps running, and not if it
+///   stops. If the counter restarts, that time counts only if it does for [`StdClock`](super::StdClock).
 /// - **A jump forward ends leases early.** Migrating or restoring a virtual machine can cause one. The clock does not
 ///   check whether the OS has marked the counter unstable.
 /// - **A small step back can go unnoticed.** Leases then last that much longer. A step is small if it is below 125 ms
-///   plus an eighth of the time for which the process has not read the clock.
+///   plus the time for which the process has not read the clock.
 /// - **Cores can disagree.** Their counters are normally within a few nanoseconds, and reads are not serialised with
-///   the surrounding instructions. Both effects are far below a tick. A skew of up to 125 ms can go unnoticed. It makes a
-///   lease expire that much early or late, depending on which core checks it.
+///   the surrounding instructions. Both effects are far below a tick. With a larger skew, a move to a core that lags is
+///   a step back, and a move to one that is ahead is a jump forward.
 ///
 /// If any of this matters (as on a machine whose kernel prefers another clock source), use
 /// [`StdClock`](super::StdClock) or [`BootClock`](super::BootClock). Reading them takes two to three times as long.
@@ -111,7 +112,7 @@ struct Source {
     window: Window,
     /// Tick 0 of the OS clock that replaces a faulty counter. `None` if `counter` is itself an OS clock.
     ///
-    /// It is not a [`BootClock`]. Threads sleep by `Instant`, and a counter that stops in a suspend is not faulty.
+    /// It is not a [`BootClock`]. Threads sleep by `Instant`, so the sweeper would otherwise be late after a suspend.
     #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
     origin: Option<Instant>,
     /// `None` if the counter cannot be calibrated in this process.

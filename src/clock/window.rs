@@ -9,10 +9,12 @@
 //! | inside the window | returns it |
 //! | after the window | moves the window forward, and records the counter's offset from the OS clock |
 //! | before the window | closes the window for good, and continues on the OS clock |
-//! | after the window, but far behind the recorded offset | closes it too: the counter fell while nobody read it |
 //!
 //! The OS clock continues at the recorded offset, so the time since the last reading is not lost. It continues no
 //! earlier than at the end of the window, so the change itself is never a step back.
+//!
+//! A counter that only falls behind the OS clock stays in use. It may have stopped during a suspend, and catching up would
+//! end the leases that were granted since.
 //!
 //! Adding the step to all later counts would keep the fast clock. But with a lagging core, every change of cores would
 //! then push time forward.
@@ -31,9 +33,6 @@ const WIDTH: Duration = Duration::from_millis(125);
 /// A window starts 1/`SLACK` of its width before the count that moved it, which tolerates cores that lag by 25 ms. The
 /// other 100 ms pass before the next move.
 const SLACK: u64 = 5;
-
-/// A sound counter loses at most 1/`DRIFT` of the elapsed time against the OS clock, which NTP can slew by a tenth.
-const DRIFT: u64 = 8;
 
 /// The two clocks. Tests simulate them.
 pub(super) trait Sources {
@@ -138,7 +137,6 @@ impl Window {
             // The counter is read after the window, so a sound one is not before it, however long this thread stalls.
             // The processor may read it early, but only by the few hundred instructions that it has in flight, and an
             // interrupt discards those. The slack is thousands of times longer, so no fence is needed.
-            let os_before = sources.os_tick();
             let count = sources.count();
             let (shift, past_start) = (state.shift(), count.wrapping_sub(state.start()));
             let tick = count >> shift;
@@ -146,12 +144,8 @@ impl Window {
                 return tick;
             }
 
-            // Preemption cannot fake a loss. It only lowers the recorded offset, for which the OS clock is read after
-            // the counter, and only raises the current one, for which it is read before.
-            let lost = (recorded as i64).saturating_sub(difference(tick, os_before));
-            let tolerated = (self.width + past_start / DRIFT) >> shift;
             let is_before_window = (past_start as i64) < 0;
-            if is_before_window || lost > tolerated as i64 {
+            if is_before_window {
                 let end = state.start().wrapping_add(self.width) >> shift;
                 let least = difference(end, sources.os_tick());
                 let offset = if least > recorded as i64 { least } else { recorded as i64 };
@@ -160,8 +154,9 @@ impl Window {
                 continue;
             }
 
-            // Record the offset before moving the window. An old offset beside a new window would make the drift of a
-            // long idle period pass for a sudden loss. For the same reason, a stalled thread must not overwrite it.
+            // Record the offset before moving the window. If an old offset closed a new window, the clock would jump by
+            // the drift of a long idle period. For the same reason, a stalled thread must not overwrite it. The OS clock
+            // is read after the counter, so preemption only lowers the offset.
             let offset = difference(tick, sources.os_tick()) as u64;
             // Relaxed, both: `replace` publishes it.
             let record = self.offset.compare_exchange(

@@ -55,28 +55,26 @@ fn a_move_of_the_window_against_its_closing() {
     });
 }
 
-/// The counter has drifted by 1% in a long idle period. A thread that sees the moved window must also see the new offset,
-/// or it takes that drift for a sudden loss.
+/// The counter has drifted by 1% in a long idle period, and then restarts. A thread that closes the moved window must use
+/// the new offset, or the clock jumps by that drift.
 #[test]
-fn two_threads_move_the_window_after_an_idle_period() {
+fn closing_a_window_that_was_moved_after_an_idle_period() {
     const IDLE: u64 = 100_000;
     const DRIFT: u64 = 1_000;
-    explore(3, &["before", "after"], |outcomes| {
+    const COUNT: u64 = UPTIME + IDLE - DRIFT;
+    explore(3, &["moved", "closed first"], |outcomes| {
         let clock = Rc::new(WindowModel::new(UPTIME));
         clock.advance(IDLE);
         clock.step(-(DRIFT as i64));
-        let (one, other) = (clock.clone(), clock.clone());
-        let later = move || {
-            other.advance(2 * WIDTH);
-            other.now()
+        let (mover, closer) = (clock.clone(), clock.clone());
+        let restart = move || {
+            closer.step(-(COUNT as i64));
+            closer.now()
         };
-        let (first, second) = outcomes.race_two(move || one.now(), later);
-        assert_eq!(second, UPTIME + IDLE - DRIFT + 2 * WIDTH);
+        let (moved, closed) = outcomes.race_two(move || mover.now(), restart);
 
-        // A stalled thread has not left an old window or offset behind.
-        clock.advance(2 * WIDTH);
-        assert_eq!(clock.now(), second + 2 * WIDTH);
-        assert!(!clock.is_closed());
-        outcomes.reach(if first < second { "before" } else { "after" });
+        assert!(clock.is_closed());
+        assert!((moved..=moved + WIDTH).contains(&closed), "{closed} after {moved}");
+        outcomes.reach(if moved == COUNT { "moved" } else { "closed first" });
     });
 }

@@ -92,7 +92,7 @@ struct Mock {
 impl Mock {
     /// Mocks the counter of this process, which then seems to have been up for more than a day.
     ///
-    /// Returns `None` if the default clock does not read the TSC, or if readings cannot be trapped, as in an emulator.
+    /// Returns `None` if `quanta` does not read the TSC, or if readings cannot be trapped, as in an emulator.
     fn install() -> Option<Self> {
         let clock = QuantaClock::new();
         // SAFETY: every x86-64 processor has the instruction.
@@ -105,8 +105,10 @@ impl Mock {
         let is_available = succeeds_in_child(|| {
             install_handler();
             trap_readings(true);
+            // Not the clock under test, whose fault would then skip these tests.
+            let _ = quanta::Clock::new().raw();
             // SAFETY: it ends the child without the message of a panic.
-            unsafe { libc::_exit(i32::from(!mock.reads_counter())) };
+            unsafe { libc::_exit(i32::from(READINGS.load(SeqCst) == 0)) };
         });
         if !is_available {
             println!("skipped: the cycle counter cannot be mocked here");

@@ -200,8 +200,7 @@ fn no_step_back_exceeds_the_width() {
 
 #[test]
 fn a_step_back_while_nobody_reads_loses_no_time() {
-    // The counter ends before the stale window, or after it.
-    for step in [UPTIME, 2 * HOUR, HOUR / 2, HOUR / 7] {
+    for step in [UPTIME, 2 * HOUR, HOUR + SECOND] {
         let machine = Machine::new(TSC);
         machine.advance(HOUR);
         machine.step(-step);
@@ -210,14 +209,34 @@ fn a_step_back_while_nobody_reads_loses_no_time() {
     }
 }
 
+/// A jump to the OS clock's time would end the leases that were granted after the resume.
 #[test]
-fn a_step_back_into_a_stale_window_is_found_at_its_end() {
+fn a_counter_that_stops_in_a_suspend_does_not_catch_up() {
     let machine = Machine::new(TSC);
     machine.advance(HOUR);
     machine.step(-HOUR);
-    assert_near(machine.now(), UPTIME);
-    machine.advance(WIDTH_NANOS);
-    assert_near(machine.now(), UPTIME + HOUR + WIDTH_NANOS);
+    for time in [0, WIDTH_NANOS, SECOND] {
+        machine.advance(time);
+        assert_near(machine.now(), machine.counter.get());
+    }
+    assert!(!machine.is_closed());
+}
+
+#[test]
+fn a_stalled_reader_leaves_no_old_offset_behind() {
+    for point in 0..6 {
+        let machine = Machine::new(TSC);
+        machine.advance(SECOND);
+        machine.preempt_at(point, |machine| {
+            machine.advance(HOUR);
+            machine.step(-HOUR / 100);
+            machine.now();
+        });
+        machine.now();
+        let before = machine.now();
+        machine.restart();
+        assert_between(before, machine.now(), before + WIDTH_NANOS);
+    }
 }
 
 #[test]
