@@ -167,7 +167,7 @@ pub(crate) fn is_standard<K: 'static>() -> bool {
 pub(crate) fn is_standard_lookup<K: 'static, Q: ?Sized>() -> bool {
     let borrowed = typeid::of::<Q>();
     (borrowed == TypeId::of::<K>() || borrowed == TypeId::of::<str>())
-        && is_string_or_integer!(K, Bare)
+        && (is_integer::<K>() || is_string_or_integer!(K, Bare))
 }
 
 /// Returns whether the key is a [standard](is_standard) one of a keyed lock. The optimiser folds this.

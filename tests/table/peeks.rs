@@ -348,6 +348,36 @@ fn a_term_counts_from_after_the_comparison_of_a_borrowed_form() {
     }
 }
 
+/// Like [`Slow`], for an integer.
+#[derive(Hash)]
+#[allow(clippy::derived_hash_with_manual_eq, reason = "the comparison only adds a stall")]
+#[repr(transparent)]
+struct SlowNumber(u64);
+
+impl Borrow<SlowNumber> for u64 {
+    fn borrow(&self) -> &SlowNumber {
+        // SAFETY: the type is transparent.
+        unsafe { &*std::ptr::from_ref(self).cast() }
+    }
+}
+
+impl PartialEq for SlowNumber {
+    fn eq(&self, other: &Self) -> bool {
+        Slow::new("") == Slow::new("") && self.0 == other.0
+    }
+}
+
+impl Eq for SlowNumber {}
+
+#[test]
+fn a_renewal_counts_from_after_the_comparison_of_a_borrowed_integer() {
+    let (table, clock) = table::<u64>();
+    let lease = table.try_acquire(&1, holder(1), TERM).unwrap();
+    meanwhile(Op::Eq, move || clock.advance(TERM / 2));
+    table.renew_by_key(&SlowNumber(1), lease.token(), TERM).unwrap();
+    assert_eq!((has_acted(), lease.remaining()), (true, TERM));
+}
+
 /// A lease that is granted after the subscription has no waited bit, so the release must check for reports after it has
 /// loaded the word. Only a caller that predicts the token can notice.
 #[test]

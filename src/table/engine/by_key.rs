@@ -113,19 +113,21 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         K: Borrow<Q>,
         Q: Eq + ?Sized,
     {
+        // Reading the clock before the peek is faster. But a term counts from after a user's `Eq`, which may be slow.
+        let is_early = is_standard_lookup::<K, Q>();
         if Slot::<K>::has_integer_key() {
             let page = self.guess_page(hash);
             // Read here, the clock overlaps with the cache miss on the page.
-            let now = self.clock.now();
+            let early = is_early.then(|| self.clock.now());
             let Some(peek) = self.begin_peek(page) else { return false };
             // SAFETY: the key is an integer.
             let Some(found) = (unsafe { SlotRef::of_integer(page, hash, key) }) else {
                 return false;
             };
+            let now = early.unwrap_or_else(|| self.clock.now());
             return has_token(found, token) && act(found, page.time(now), &peek);
         }
-        // Reading the clock before the fence is faster. But a term counts from after a user's `Eq`, which may be slow.
-        let early = is_standard_lookup::<K, Q>().then(|| self.clock.now());
+        let early = is_early.then(|| self.clock.now());
         let Some(linked) = self.begin_linked_peek(hash) else { return false };
         let Ok(found) = linked.find_first(hash, key) else { return false };
         let now = early.unwrap_or_else(|| self.clock.now());
