@@ -75,6 +75,14 @@ fn a_capacity_starts_sparse_up_to_the_same_size() {
     assert_eq!(pages_for(builder(), 2 * SPARSE_PAGES), 2 * SPARSE_PAGES);
 }
 
+#[cfg(not(leasehold_tiny))]
+#[test]
+fn one_off_keys_do_not_enlarge_a_sparse_capacity() {
+    let table = builder().capacity(100 * SLOTS * 3 / 4).build().unwrap();
+    use_once(&table, 0..1_000 * HALF);
+    assert_eq!(pages(&table), SPARSE_PAGES);
+}
+
 #[test]
 fn one_off_keys_take_no_more_pages_than_in_a_small_table() {
     let [sparse, small] = [builder(), builder().small()].map(|builder| {
