@@ -20,7 +20,7 @@ const HISTORY: u64 = 64 << 10;
 fn chance_does_not_split_the_pages_of_a_steady_population() {
     const PAGES: u64 = 128;
     const HELD: u64 = 20 * PAGES;
-    let table: Table = build(&ManualClock::new(), |setup| setup.shards(2));
+    let table: Table = build(&ManualClock::new(), |setup| setup.small().shards(2));
     let grant = |key| table.try_acquire(&key, holder(1), TERM).unwrap().into_grant();
     let mut held = VecDeque::from_iter((0..HELD).map(grant));
     for key in HELD..40 * HELD {
@@ -87,7 +87,7 @@ fn one_off_keys_are_not_copied() {
 /// The table has one page, until its population is one more than the limit.
 #[test]
 fn a_page_just_under_the_limit_copies_at_most_five_keys_per_insertion() {
-    let mut counted = Counted::new(|setup| setup.shards(1).retention(Duration::ZERO));
+    let mut counted = Counted::new(|setup| setup.small().retention(Duration::ZERO));
     let mut copies = Vec::new();
     for _ in 0..SLOTS {
         counted.hold(1);

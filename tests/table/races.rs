@@ -118,9 +118,13 @@ fn judge(mine: &Owned, renewed: Result<(), RenewError>, taken: Result<Owned, Try
     }
 }
 
-/// In every round, all threads insert the same keys. `fill` new keys make the pages full before.
+/// In every round, all threads insert the same keys. `fill` new keys make the pages full before: a small
+/// table's at `SLOTS`, and another's at half of that.
 fn create_together(threads: u64, rounds: u64, fill: u64) {
-    let (table, clock) = table();
+    let clock = ManualClock::new();
+    let is_small = fill > SLOTS / 2;
+    let table: Table =
+        build(&clock, |setup| if is_small { setup.small() } else { setup.shards(1) });
     let (start, granted) = (Start::of(threads), Mutex::new(Vec::new()));
     std::thread::scope(|s| {
         for number in 0..threads {
@@ -164,7 +168,7 @@ fn inv_14_creators_of_one_key_end_in_one_slot() {
 
 #[test]
 fn inv_14_also_while_the_page_is_replaced() {
-    for almost_full in [SLOTS - 2, SLOTS - 1, SLOTS, SLOTS + 1] {
+    for almost_full in [SLOTS / 2 - 1, SLOTS / 2, SLOTS - 2, SLOTS - 1, SLOTS, SLOTS + 1] {
         create_together(3, repeats(150), almost_full);
     }
 }

@@ -32,8 +32,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
     /// Finds a key in its protected page, or inserts it where the search ended. Returns `None` if anything interferes.
     ///
-    /// Also returns the time from which the term counts, which is after the key was compared and cloned. That takes no
-    /// time for standard keys, so their callers have read the clock already.
+    /// Also returns the time from which the term counts, which is after the key was compared and cloned. For a standard
+    /// key, that runs no code of the user's, so its caller may pass an earlier reading as `now`.
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn find_or_insert_once<'g, Q>(
         &'g self,

@@ -93,7 +93,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         tally: Tally<'_>,
     ) -> Decision {
         let SlotRef { page, slot, word, .. } = found;
-        // A draft has no time (invariant P7).
+        // This fails in a draft (invariant P7), and if the clock is behind the page's floor.
         let Some(since) = page.time_ahead(request.now) else { return Decision::Undecided };
 
         // 1. Grant a vacant slot.
@@ -127,6 +127,10 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         if self.events.emits(EndCause::Expired) {
             return Decision::Undecided;
         }
+        debug_assert!(
+            word.is_reclaimable(since),
+            "only sessions are far, and their expiries are reported"
+        );
         let Some(won) = self.win_slot(found, since, request.ticks) else {
             return Decision::Undecided;
         };

@@ -18,7 +18,8 @@
 //! 2. `decide` in [`grant`] checks the slot's word. If it has a valid lease, the request is rejected.
 //! 3. If the slot is vacant or its lease has expired, `win_slot` makes the CAS to the new lease, and schedules its expiry. So a
 //!    takeover is a grant that starts from another word. `finish_grant` stores the holder and returns the handle.
-//! 4. If the lease has waiters, its expiry is reported, or the page is being replaced, `acquire_in` repeats `attempt` under a pin.
+//! 4. Otherwise `acquire_in` repeats `attempt` under a pin. That is needed if the lease has waiters, its expiry is reported, the
+//!    slot cannot be granted again, the page is being replaced, or another thread has won the CAS.
 //!
 //! A new key is first [inserted](insert), under a pin. `grant_new` in [`new_key`] inserts an integer together with its lease.
 //!

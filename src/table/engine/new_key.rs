@@ -44,7 +44,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         if seen.count() >= CHURN_INSERTIONS_MAX && self.admission.is_evicting() {
             return BeforeInsertion::Replace;
         }
-        // Only once in a life of the page, as the caller then scans all slots.
+        // Only at this one count, as the caller then scans all slots.
         let is_at_half = seen == InsertionWord::with_count(SPARSE_KEYS_MAX);
         if is_at_half && shard.is_sparse(&self.limits) && !self.admission.is_evicting() {
             return BeforeInsertion::SplitIfHalfFull;
