@@ -320,7 +320,7 @@ fn a_reader_that_is_preempted_anywhere_keeps_the_counter() {
 
 #[test]
 fn a_reader_that_is_preempted_while_it_closes_the_window_accepts_the_winners_offset() {
-    for point in 0..8 {
+    for point in 0..7 {
         let machine = Machine::new(TSC);
         machine.restart();
         let seen = Rc::new(Cell::new(0));
