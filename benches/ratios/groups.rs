@@ -68,7 +68,7 @@ pub(crate) const GROUPS: &[Group] = &[
     Group::plain("busy.rs", |report, _| busy::busy(report)),
     Group::plain("growth.rs", growth::growth).with_table(),
     Group::plain("lapse.rs", lapse::lapses).with_table_in("lapse_table_"),
-    Group::plain("large/pairs.rs", pairs::time_in_pools).with_table_in("large_pool_table_"),
+    Group::plain("large/pairs.rs", pairs::time_in_pools).with_table(),
     Group::plain("keyed/footprint.rs", footprint::footprint),
     Group::plain("turnover.rs", |report, _| turnover::turnover(report))
         .with_table_in("turnover_table_"),

@@ -4,14 +4,19 @@
 
 /// Returns the fields of a cell, from those of each of its runs. Fields are pairs of a name and a value.
 ///
-/// A comparison shows the run with the median ratio. Other cells show the median of each value.
+/// A comparison shows the run with the median ratio. Other cells show the median of each value, but the sum of each
+/// count, as a median could hide a stall.
 pub(super) fn of_runs(cell: &str, runs: &[&str]) -> String {
     if let [only] = runs {
         return (*only).to_owned();
     }
     if !pairs(runs[0]).any(|(name, _)| name == "ratio") {
-        let medians = pairs(runs[0]).map(|(name, _)| format!("{name} {}", median(runs, name)));
-        return Vec::from_iter(medians).join(" ");
+        let combined = |name| match name {
+            "over_1ms" | "requests" => runs.iter().map(|run| value(run, name)).sum(),
+            _ => median(runs, name),
+        };
+        let fields = pairs(runs[0]).map(|(name, _)| format!("{name} {}", combined(name)));
+        return Vec::from_iter(fields).join(" ");
     }
     if shares_baseline(cell) {
         // Each cell can have its median in another run, in which the whole machine was faster or slower.
