@@ -4,8 +4,8 @@
 
 /// Returns the fields of a cell, from those of each of its runs. Fields are pairs of a name and a value.
 ///
-/// A comparison shows the run with the median ratio. Other cells show the median of each value, but the sum of each
-/// count, as a median could hide a stall.
+/// A comparison shows the run with the median ratio. Other cells show the median of each value, but the sums of the
+/// requests and stalls, as a median could hide a stall.
 pub(super) fn of_runs(cell: &str, runs: &[&str]) -> String {
     if let [only] = runs {
         return (*only).to_owned();

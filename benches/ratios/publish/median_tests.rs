@@ -37,8 +37,8 @@ fn a_single_run_is_unchanged() {
 fn a_cell_without_a_ratio_shows_the_median_of_each_value() {
     let runs = ["p50_ns 200 over_1ms 9", "p50_ns 100 over_1ms 10", "p50_ns 300 over_1ms 0"];
     assert_eq!(of_runs("tail_equal_table", &runs), "p50_ns 200 over_1ms 19");
-    let runs = ["p50_ns 200 over_1ms 0", "p50_ns 100 over_1ms 9", "p50_ns 300 over_1ms 10"];
-    assert_eq!(of_runs("tail_equal_table", &runs), "p50_ns 200 over_1ms 9");
+    let runs = ["p50 2 max 4 requests 7", "p50 1 max 5 requests 8", "p50 3 max 6 requests 9"];
+    assert_eq!(of_runs("tail_equal_table", &runs), "p50 2 max 5 requests 24");
 }
 
 /// The machine is slowest in the first cell's median run, and fastest in the second cell's.
