@@ -38,8 +38,8 @@ use crate::threads::fork::SetUp;
 ///   stops. If the counter restarts, that time counts only if it does for [`StdClock`](super::StdClock).
 /// - **A jump forward ends leases early.** Migrating or restoring a virtual machine can cause one. The clock does not
 ///   check whether the OS has marked the counter unstable.
-/// - **A small step back can go unnoticed.** Leases then last that much longer. A step is small if it is below 125 ms
-///   plus the time for which the process has not read the clock.
+/// - **A step back can go unnoticed** if it is below 125 ms plus the time for which the process has not read the clock.
+///   Leases then last that much longer.
 /// - **Cores can disagree.** Their counters are normally within a few nanoseconds, and reads are not serialised with
 ///   the surrounding instructions. Both effects are far below a tick. With a larger skew, a move to a core that lags is
 ///   a step back, and a move to one that is ahead is a jump forward.
