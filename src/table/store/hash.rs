@@ -89,7 +89,7 @@ impl Hash {
     /// Hashes a key, and mixes the result.
     ///
     /// The table uses all bits of a hash, and a hasher may be weak: that of integers is often the identity. The default
-    /// hasher is not good enough either: nearly all keys that are multiples of 64 would have one home.
+    /// hasher is not good enough either: with some seeds, evenly spaced keys would crowd into a few pages or homes.
     #[inline]
     pub(crate) fn of<Q: StdHash + ?Sized>(hasher: &impl KeyHasher, key: &Q) -> Self {
         Self(mix(hasher.hash_key(key)))
