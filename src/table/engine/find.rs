@@ -33,7 +33,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Finds a key in its protected page, or inserts it where the search ended. Returns `None` if anything interferes.
     ///
     /// Also returns the time from which the term counts, which is after the key was compared and cloned. For a standard
-    /// key or a 64-bit integer, the caller may pass an earlier reading as `now`.
+    /// lookup (`is_standard_lookup`) or a 64-bit integer, the caller may pass an earlier reading as `now`.
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn find_or_insert_once<'g, Q>(
         &'g self,
