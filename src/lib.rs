@@ -222,7 +222,7 @@
 //   3  id.rs         HolderId, Token, TableId
 //      threads/      background threads: the shared scheduler, on-demand threads, the log, the supervisor of workers
 //   2  collections/  a hash table for use under a lock, an ordered map, a deadline queue, a sort
-//   1  mem/          prefetching, padding, boxed slices, zeroed memory
+//   1  mem/          prefetching, padding, boxed slices, zeroed memory, giving memory back
 //   0  sync/         atomics, locks, hazard pointers, parking, wakers: real ones or a model's
 pub mod clock;
 mod collections;
@@ -271,6 +271,9 @@ pub use leases::{
     Leases, LeasesBuilder, Lost, Reply, RevokeError, Unreachable, Watch,
 };
 pub use lock::{KeyedLock, KeyedRwLock, LockedMap};
+#[cfg(leasehold_loom)]
+#[doc(hidden)]
+pub use mem::discard::simulated::{Zeroing, choose_zeroing};
 pub use patterns::flights::{self, Flights};
 pub use patterns::map::{self, LeasedMap};
 pub use patterns::{Value, claims, leadership, reads, registry, runner, shards};

@@ -1,6 +1,8 @@
-//! Memory: prefetching, padding, boxed slices and lazily zeroed pages.
+//! Memory: prefetching, padding, boxed slices, lazily zeroed pages, and giving memory back.
 
 pub(crate) mod boxed;
+pub(crate) mod discard;
 pub(crate) mod prefetch;
+pub(crate) mod reserve;
 pub(crate) mod spaced;
 pub(crate) mod zeroed;

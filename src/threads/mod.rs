@@ -7,6 +7,7 @@
 //! | starts on demand | [`crew`] | a supervisor's errands; as [`shared_crews`], the [`log`], [`destructors`] and lock reports |
 //!
 //! [`fork`] gives a child process its own threads, and `span` carries a caller's `tracing` context to another thread.
+//! [`sole`] lets one thread at a time do optional work, also across a fork.
 //!
 //! Three threads start outside this module, and belong to one value each: that of a `CoarseClock`, that of a
 //! `PauseMonitor`, and the sweeper of a table with its own `Sweeper` or a listener.
@@ -21,6 +22,7 @@ pub(crate) mod log;
 pub(crate) mod processors;
 pub(crate) mod shared_crews;
 pub(crate) mod shared_thread;
+pub(crate) mod sole;
 #[cfg(feature = "tracing")]
 pub(crate) mod span;
 mod supervisor;
