@@ -77,7 +77,7 @@ jobs:
       - run: cargo check --locked -p leasehold -p leasehold-postgres -p type-tests --all-features
 
   miri:
-    name: miri with ${{ matrix.borrows }} borrows ${{ matrix.features }}
+    name: miri with ${{ matrix.borrows }} borrows ${{ matrix.features }} ${{ matrix.reuse && 'and full address reuse' || '' }}
     runs-on: ubuntu-24.04
     # A seed takes about half an hour on one core, and the four may run one after the other.
     timeout-minutes: 180
@@ -86,6 +86,11 @@ jobs:
       matrix:
         borrows: [stacked, tree]
         features: ['', 'metrics,serde,tokio,tracing']
+        reuse: [false]
+        # A pointer to a freed node can pass a CAS only if its address returns, which is rare at Miri's default rates.
+        include:
+          - { borrows: stacked, features: '', reuse: true }
+          - { borrows: tree, features: '', reuse: true }
     env:
       # Pinned, so that a change in Miri does not fail an unrelated pull request.
       # Before July 2026, a nightly may report false data races: https://github.com/rust-lang/miri/issues/5104
@@ -94,10 +99,14 @@ jobs:
       MIRIFLAGS: >-
         -Zmiri-ignore-leaks -Zmiri-permissive-provenance -Zmiri-many-seeds=0..4
         ${{ matrix.borrows == 'tree' && '-Zmiri-tree-borrows' || '' }}
+        ${{ matrix.reuse && '-Zmiri-address-reuse-rate=1 -Zmiri-address-reuse-cross-thread-rate=1' || '' }}
     steps:
       - uses: actions/checkout@v5
       - run: rustup toolchain install --profile minimal --component miri,rust-src "$RUSTUP_TOOLCHAIN"
       - run: cargo miri test --locked -p leasehold --test miri --features "$FEATURES"
+      # The stacks are private, so their tests are unit tests. A stale link shows in as few as one seed of six.
+      - if: matrix.reuse
+        run: MIRIFLAGS="${MIRIFLAGS/0..4/0..32}" cargo miri test --locked -p leasehold --lib while_addresses_are_reused
 
   platforms:
     name: test on ${{ matrix.os }}

@@ -6,6 +6,7 @@ use core::ops::Deref;
 use core::ptr;
 
 use crate::sync::atomic::{AtomicPtr, CasLoop, Ordering};
+use crate::sync::stack_link;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::AtomicPtr as PlainPtr;
 
@@ -109,7 +110,9 @@ pub(crate) trait Linked: Sized {
     fn link(&self) -> &Link<Self>;
 }
 
-/// A Treiber stack that is emptied all at once, so it has no ABA problem. Dropping it leaks its values.
+/// A Treiber stack that is emptied all at once. Dropping it leaks its values.
+///
+/// See [`stack_link`] for a value whose address is reused.
 pub(crate) struct Stack<T>(AtomicPtr<T>, PhantomData<Arc<T>>);
 
 impl<T> Default for Stack<T> {
@@ -125,7 +128,7 @@ impl<T: Linked> Stack<T> {
     ///
     /// The value is on no stack and in no [`Chain`], and its `link` always returns the same field.
     pub(crate) unsafe fn push(&self, value: Arc<T>) {
-        let value = Arc::into_raw(value).cast_mut();
+        let value = stack_link::expose(Arc::into_raw(value).cast_mut());
         let link_to = |top| {
             // SAFETY: this call owns a reference until the CAS succeeds.
             // Relaxed: the CAS releases it.
@@ -164,7 +167,38 @@ impl<T: Linked> Iterator for Chain<T> {
         // SAFETY: the chain owns the reference that was pushed.
         let value = (!self.is_empty()).then(|| unsafe { Arc::from_raw(self.0) })?;
         // Relaxed: `take` has acquired it.
-        self.0 = value.link().0.load(Ordering::Relaxed);
+        self.0 = stack_link::follow(value.link().0.load(Ordering::Relaxed));
         Some(value)
+    }
+}
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use super::*;
+    use crate::sync::stack_link::tests::{CALLS, race};
+    use crate::sync::std_atomic::AtomicUsize;
+
+    #[derive(Default)]
+    struct Node(Link<Self>);
+
+    impl Linked for Node {
+        fn link(&self) -> &Link<Self> {
+            &self.0
+        }
+    }
+
+    #[test]
+    fn each_value_is_taken_once_while_addresses_are_reused() {
+        let stack = Stack::<Node>::default();
+        let taken = AtomicUsize::new(0);
+        // Relaxed: the threads are joined before the count is read.
+        let take = || taken.fetch_add(stack.take().count(), Ordering::Relaxed);
+        race(&|| {
+            take();
+            // SAFETY: the node is new.
+            unsafe { stack.push(Arc::default()) };
+        });
+        take();
+        assert_eq!(taken.into_inner(), CALLS);
     }
 }

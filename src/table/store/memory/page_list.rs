@@ -9,10 +9,11 @@ use core::ptr::{self, NonNull};
 use crate::counters::stripes::Stripes;
 use crate::sync::atomic::{AtomicPtr, CasLoop, Ordering};
 use crate::sync::hazard::sticky::Idle;
+use crate::sync::stack_link;
 
 /// It is untyped, so that it is compiled once.
 pub(super) struct PageList {
-    /// Threads push onto the list, or take it as a whole, so it has no ABA problem.
+    /// Threads push onto the list, or take it as a whole. See [`stack_link`] for a node whose address is reused.
     head: AtomicPtr<Node>,
 }
 
@@ -30,6 +31,7 @@ impl PageList {
 
     pub(super) fn push(&self, page: NonNull<()>, added_at: u64) {
         let node = Box::into_raw(Box::new(Node { page, added_at, next: ptr::null_mut() }));
+        stack_link::expose(node);
         // SAFETY: the node is new, and so a chain of one that no other thread has.
         unsafe { self.push_chain(node, node) };
     }
@@ -52,13 +54,13 @@ impl PageList {
         while !next.is_null() {
             // SAFETY: nodes are boxes, and this thread took the list.
             let mut node = unsafe { Box::from_raw(next) };
-            next = node.next;
+            next = stack_link::follow(node.next);
             if node.added_at < cutoff && !protected.contains(node.page) {
                 reuse(node.page);
                 continue;
             }
             node.next = first_kept;
-            first_kept = Box::into_raw(node);
+            first_kept = stack_link::expose(Box::into_raw(node));
             if last_kept.is_null() {
                 last_kept = first_kept;
             }
@@ -74,7 +76,7 @@ impl PageList {
     ///
     /// # Safety
     ///
-    /// The links lead from `first` to `last`, and the caller owns these nodes.
+    /// The links lead from `first` to `last`, and the caller owns these nodes and has exposed them.
     unsafe fn push_chain(&self, first: *mut Node, last: *mut Node) {
         let link = |head| {
             // SAFETY: the caller owns the node until the CAS succeeds.
@@ -93,7 +95,32 @@ impl Drop for PageList {
         let mut next = self.head.swap(ptr::null_mut(), Ordering::Relaxed);
         while !next.is_null() {
             // SAFETY: every node is a box of `push`, and is in the list once.
-            next = unsafe { Box::from_raw(next) }.next;
+            next = stack_link::follow(unsafe { Box::from_raw(next) }.next);
         }
+    }
+}
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use super::*;
+    use crate::sync::stack_link::tests::{CALLS, race};
+    use crate::sync::std_atomic::AtomicUsize;
+
+    #[test]
+    fn each_page_is_taken_once_while_addresses_are_reused() {
+        let list = PageList::new();
+        let stripes = Stripes::new();
+        let taken = AtomicUsize::new(0);
+        // Relaxed: the threads are joined before the count is read.
+        let count = |_| _ = taken.fetch_add(1, Ordering::Relaxed);
+        let take = |cutoff| list.take_unprotected(cutoff, &stripes, Idle::Protects, &mut { count });
+        // This page is too new for the race's cutoff, so each take links it again.
+        list.push(NonNull::dangling(), 1);
+        race(&|| {
+            take(1);
+            list.push(NonNull::dangling(), 0);
+        });
+        take(2);
+        assert_eq!(taken.into_inner(), CALLS + 1);
     }
 }
