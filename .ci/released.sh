@@ -1,7 +1,7 @@
 # The step `released`: runs the latest release's doc examples, examples and integration tests against today's source.
 # `semver` compares only signatures. `RELEASED_PARTS` selects some of: tests examples docs postgres.
 # shellcheck shell=bash disable=SC2154
-release=3476a593
+release=68363d02
 
 # Released files that cannot compile, as they use hidden items. Today's versions run instead.
 replaced_files=()
@@ -9,14 +9,6 @@ replaced_files=()
 # Released tests that check internals, or a result that was wrong.
 skipped_tests=(
     rolling:: # builds other releases from the Git history
-    key_code::a_takeover_and_a_failed_renewal_search_once # a failed renewal by key searches twice
-    # These expect a default table to fill its first page.
-    keys::a_clone_that_always_acquires_panics
-    keys::inv_44_suspended_while_hashing_for_a_split
-    keys::inv_44_suspended_while_replacing_a_page
-    memory::replacements_that_panic_give_their_pages_back
-    sweeping::leases_that_end_in_one_sweep_are_reported_in_the_order_of_their_deadlines
-    sweeping_pages::a_sweep_that_replaced_a_page_says_when_to_come_back
 )
 
 # Prints the doc comments and the pages of the release's crate in a folder, as one module per file.
