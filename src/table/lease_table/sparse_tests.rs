@@ -4,11 +4,13 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::clock::ManualClock;
+use crate::error::TryAcquireError;
 use crate::id::HolderId;
 use crate::key::hasher::DefaultHashBuilder;
 use crate::table::builder::{Builder, SPARSE_PAGES};
 use crate::table::lease_table::LeaseTable;
 use crate::table::store::page::{SLOTS, SPARSE_KEYS_MAX};
+use crate::table::store::steps::steps_of;
 
 type Table = LeaseTable<u64, DefaultHashBuilder, ManualClock>;
 
@@ -111,4 +113,54 @@ fn a_page_of_stale_keys_is_not_replaced_before_it_is_full() {
     table.clock().advance(TERM);
     use_once(&table, HALF..SLOTS as u64);
     assert_eq!((pages(&table), table.stats().evictions), (1, 0));
+}
+
+/// Requests keys from a full table, and returns how many pages those requests scan or replace.
+fn steps_to_reject(table: &Table, keys: Range<u64>) -> usize {
+    steps_of(|| {
+        for key in keys {
+            let outcome = table.try_acquire(&key, HolderId::new(1).unwrap(), TERM);
+            assert!(matches!(outcome, Err(TryAcquireError::Full { .. })), "{outcome:?}");
+        }
+    })
+}
+
+/// Tiny pages split by chance.
+#[cfg(not(leasehold_tiny))]
+#[test]
+fn a_full_table_scans_no_more_pages_than_a_small_one() {
+    for limit in [2_400, 4_800, 2 * SPARSE_PAGES * SLOTS] {
+        let [default, small] = [builder(), builder().small()].map(|builder| {
+            let table = builder.max_capacity(limit).build().unwrap();
+            let limit = limit as u64;
+            hold(&table, 0..limit);
+            steps_to_reject(&table, limit..limit + 1)
+        });
+        // The tables have different seeds. Half-full pages would take twice the steps.
+        assert!(default <= small * 5 / 4, "{default} and {small} steps at a limit of {limit}");
+    }
+}
+
+#[test]
+fn a_table_with_a_high_limit_is_sparse() {
+    let table = builder().max_capacity(2 * SPARSE_PAGES * SLOTS).build().unwrap();
+    assert!(table.engine().shards[0].is_sparse(&table.engine().limits));
+}
+
+/// While a table evicts one-off keys, an inserter replaces a page before it is full.
+#[test]
+fn a_rejected_request_replaces_no_page() {
+    const LIMIT: u64 = 100 * SLOTS as u64;
+    const REQUESTS: u64 = 500;
+    for one_off_keys in [0, 3 * LIMIT] {
+        let table = builder().max_capacity(LIMIT as usize).build().unwrap();
+        use_once(&table, 2 * LIMIT..2 * LIMIT + one_off_keys);
+        hold(&table, 0..LIMIT);
+        assert_eq!(table.engine().admission.is_evicting(), one_off_keys > 0);
+        let before = (pages(&table), table.memory_bytes());
+        let steps = steps_to_reject(&table, LIMIT..LIMIT + REQUESTS);
+        assert_eq!((pages(&table), table.memory_bytes()), before);
+        // Each request scans its own page, and then all pages.
+        assert_eq!(steps, REQUESTS as usize * (1 + pages(&table)));
+    }
 }

@@ -21,6 +21,12 @@ impl Capacity {
         self.max != u64::MAX
     }
 
+    /// Returns whether a reservation would fail now.
+    pub(crate) fn is_full(&self) -> bool {
+        // Relaxed: only the sum counts, as in `reserve`.
+        self.is_bounded() && self.known.load(Ordering::Relaxed) >= self.max
+    }
+
     /// Reserves room for one more resource. Returns `None` if there is none.
     #[inline]
     pub(crate) fn reserve(&self) -> Option<Reservation<'_>> {
