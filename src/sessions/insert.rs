@@ -15,7 +15,7 @@ use crate::key::Key;
 use crate::sync::block_on::block_until;
 use crate::sync::panics;
 use crate::table::engine::bound::Wanted;
-use crate::table::engine::by_key::Known;
+use crate::table::engine::find::Known;
 use crate::table::store::hash::Hash;
 use crate::table::waiting::queues::Ticket;
 use crate::table::waiting::waiters::NotGranted;

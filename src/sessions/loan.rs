@@ -5,7 +5,7 @@ use core::cell::Cell as Flag;
 use super::outbox::Outbox;
 use super::values::Cell;
 use crate::sync::std_arc::Arc;
-use crate::table::engine::by_key::Known;
+use crate::table::engine::find::Known;
 
 /// A cell that the calling thread has borrowed. It must become a [`Loan`] before any code that can panic runs.
 ///

@@ -22,7 +22,7 @@ use crate::sync::std_arc::Arc;
 use crate::sync::thread;
 use crate::table::engine::bound::fast_path::Found;
 use crate::table::engine::bound::{BoundTable, NotBound, Seen, Wanted};
-use crate::table::engine::by_key::{Known, Locate};
+use crate::table::engine::find::{Known, Locate};
 use crate::table::store::hash::Hash;
 use crate::table::store::slot;
 use crate::table::store::word::Cause;

@@ -17,7 +17,7 @@ use crate::sync::panics;
 use crate::table::engine::bound::claim::{self, NotClaimed};
 use crate::table::engine::bound::patience::Patience;
 use crate::table::engine::bound::{NotBound, Phase, Wanted};
-use crate::table::engine::by_key::Known;
+use crate::table::engine::find::Known;
 use crate::table::store::hash::Hash;
 
 type Claim<'g, K> = claim::Claim<'g, K, DefaultHashBuilder, SessionClock>;

@@ -496,7 +496,7 @@ impl<K: Key> Acquire<K> {
                 // Its backend was tried. A thread that has found the key held waits outside the queue here too.
                 Start::Tried(tenure, tried) => {
                     let has_paused = match (&tried, &mut caller) {
-                        (FirstTry::Busy, Caller::Thread(spin)) => {
+                        (FirstTry::Rejected, Caller::Thread(spin)) => {
                             spin.pause(Some(convoy_key(&tenure)))
                         }
                         _ => false,
@@ -568,7 +568,7 @@ impl<K: Key> Acquire<K> {
             // SAFETY: the attempt has stored the lease.
             FirstTry::Granted => Dispatched::Ready(unsafe { self.hold_stored(true) }),
             // The attempt has admitted the request.
-            FirstTry::Busy => Dispatched::MustPoll,
+            FirstTry::Rejected => Dispatched::MustPoll,
             FirstTry::Skipped => {
                 match tenure.holder.leases.start_sweeper().and_then(|()| tenure.admit()) {
                     Ok(()) => Dispatched::MustPoll,

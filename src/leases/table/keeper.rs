@@ -41,7 +41,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Keeper for Engine
     }
 
     fn set_term(&self, lease: &Grant, term: u64, ahead: u64) -> bool {
-        Engine::set_term(self, lease.handle(), term, ahead).is_ok()
+        Engine::adjust_term(self, lease.handle(), term, ahead).is_ok()
     }
 
     fn count_renewal(&self, _: &Grant) {

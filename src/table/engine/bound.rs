@@ -30,7 +30,7 @@ use crate::id::{HolderId, Token};
 use crate::key::Key;
 use crate::sync::pin::Pinned;
 use crate::sync::std_arc::Arc;
-use crate::table::engine::by_key::{Known, Locate};
+use crate::table::engine::find::{Known, Locate};
 use crate::table::engine::hand_over::HandOverFrom;
 use crate::table::engine::shard::Shard;
 use crate::table::engine::state::Engine;

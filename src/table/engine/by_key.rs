@@ -11,95 +11,16 @@ use crate::counters::stripes::Peek;
 use crate::error::{Lost, RenewError};
 use crate::id::Token;
 use crate::key::{Key, is_standard_lookup};
-use crate::sync::pin::Pinned;
+use crate::table::engine::find::Locate;
 use crate::table::engine::renew::{RenewAttempt, Renewal, RenewalKind};
 use crate::table::engine::state::Engine;
 use crate::table::events::ended::EndCause;
 use crate::table::store::hash::Hash;
-use crate::table::store::page::Page;
 use crate::table::store::slot::{Slot, cold_path};
 use crate::table::store::slot_ref::SlotRef;
-use crate::table::store::word::{Word, identity_incarnation, token_bits, token_parts};
-
-/// How an operation finds its slot in a page.
-pub(crate) trait Locate<K>: Copy {
-    fn hash(self) -> Hash;
-    fn search(self, page: &Page<K>, pinned: &Pinned) -> Option<(usize, Word)>;
-}
-
-/// Finds the slot by comparing keys.
-impl<K: Borrow<Q>, Q: Eq + ?Sized> Locate<K> for (Hash, &Q) {
-    #[inline(always)]
-    fn hash(self) -> Hash {
-        self.0
-    }
-
-    #[inline(always)]
-    fn search(self, page: &Page<K>, pinned: &Pinned) -> Option<(usize, Word)> {
-        page.search(self.0, self.1, pinned)
-    }
-}
-
-/// A lease that was found before. Finding it again runs no code of the key.
-#[derive(Clone, Copy)]
-pub(crate) struct Known {
-    pub(crate) hash: Hash,
-    pub(crate) token: Token,
-}
-
-impl<K> Locate<K> for Known {
-    fn hash(self) -> Hash {
-        self.hash
-    }
-
-    fn search(self, page: &Page<K>, _: &Pinned) -> Option<(usize, Word)> {
-        let (incarnation, stamp) = token_parts(self.token.get());
-        let found = page.search_identity(self.hash, self.hash.identity(incarnation));
-        found.filter(|(_, word)| word.stamp() == stamp)
-    }
-}
+use crate::table::store::word::{identity_incarnation, token_bits, token_parts};
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
-    /// Hashes a key.
-    #[inline(always)]
-    pub(crate) fn locate<'k, Q: core::hash::Hash + ?Sized>(&self, key: &'k Q) -> (Hash, &'k Q) {
-        (Hash::of(&self.hasher, key), key)
-    }
-
-    /// Hashes a key that is probably new, and prefetches the slots up to an unused one, where its search ends.
-    #[inline(always)]
-    pub(crate) fn locate_new(&self, key: &K) -> Hash {
-        let hash = Hash::of(&self.hasher, key);
-        let below_shard = hash.below_shard(self.limits.shard_bits);
-        self.shard_of(below_shard).directory.peek(below_shard, hash).prefetch_probe(hash);
-        hash
-    }
-
-    /// Returns a slot that is not frozen. Unlike `Shard::find`, it reads the clock only to finish a page replacement.
-    #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(super) fn find_slot<'g>(
-        &'g self,
-        at: impl Locate<K>,
-        pinned: &'g Pinned,
-    ) -> Option<SlotRef<'g, K>> {
-        loop {
-            let page = self.page(at.hash(), pinned);
-            match at.search(page, pinned) {
-                Some((index, word)) if !word.is_frozen() => {
-                    return Some(SlotRef::new(page, index, word));
-                }
-                // A miss counts only in a page that was not frozen: the key may be in a successor.
-                None if !page.insertion().is_frozen() => return None,
-                _ => self.replace(at.hash(), page, pinned),
-            }
-        }
-    }
-
-    #[cold]
-    pub(super) fn replace(&self, hash: Hash, page: &Page<K>, pinned: &Pinned) {
-        self.shard(hash).replace_page(page, &self.ctx(self.clock.now(), pinned));
-    }
-
     /// Finds the slot with a key and a token in a peek, and calls `act` with it and the page's time. `act` must confirm
     /// the word (invariant P4). Returns `false` if there was no such slot, or `act` did.
     #[cfg_attr(not(debug_assertions), inline(always))]

@@ -1,10 +1,11 @@
-//! Finding the slot of a requested key under a pin, and inserting the key if it has none.
+//! Finding the slot of a key or a lease under a pin, and inserting a requested key if it has none.
 
 use core::borrow::Borrow;
 use core::hash::BuildHasher;
 
 use crate::clock::Clock;
 use crate::error::ResourceError;
+use crate::id::Token;
 use crate::key::Key;
 use crate::key::into_key::IntoKey;
 use crate::sync::atomic::AtomicU64;
@@ -17,8 +18,87 @@ use crate::table::store::cloning::cloning;
 use crate::table::store::hash::Hash;
 use crate::table::store::page::Page;
 use crate::table::store::slot_ref::{AtomicSlotPtr, CachedSlot, SlotPtr, SlotRef};
+use crate::table::store::word::{Word, token_parts};
+
+/// How an operation finds its slot in a page.
+pub(crate) trait Locate<K>: Copy {
+    fn hash(self) -> Hash;
+    fn search(self, page: &Page<K>, pinned: &Pinned) -> Option<(usize, Word)>;
+}
+
+/// Finds the slot by comparing keys.
+impl<K: Borrow<Q>, Q: Eq + ?Sized> Locate<K> for (Hash, &Q) {
+    #[inline(always)]
+    fn hash(self) -> Hash {
+        self.0
+    }
+
+    #[inline(always)]
+    fn search(self, page: &Page<K>, pinned: &Pinned) -> Option<(usize, Word)> {
+        page.search(self.0, self.1, pinned)
+    }
+}
+
+/// A lease that was found before. Finding it again runs no code of the key.
+#[derive(Clone, Copy)]
+pub(crate) struct Known {
+    pub(crate) hash: Hash,
+    pub(crate) token: Token,
+}
+
+impl<K> Locate<K> for Known {
+    fn hash(self) -> Hash {
+        self.hash
+    }
+
+    fn search(self, page: &Page<K>, _: &Pinned) -> Option<(usize, Word)> {
+        let (incarnation, stamp) = token_parts(self.token.get());
+        let found = page.search_identity(self.hash, self.hash.identity(incarnation));
+        found.filter(|(_, word)| word.stamp() == stamp)
+    }
+}
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
+    /// Hashes a key.
+    #[inline(always)]
+    pub(crate) fn locate<'k, Q: core::hash::Hash + ?Sized>(&self, key: &'k Q) -> (Hash, &'k Q) {
+        (Hash::of(&self.hasher, key), key)
+    }
+
+    /// Hashes a key that is probably new, and prefetches the slots up to an unused one, where its search ends.
+    #[inline(always)]
+    pub(crate) fn locate_new(&self, key: &K) -> Hash {
+        let hash = Hash::of(&self.hasher, key);
+        let below_shard = hash.below_shard(self.limits.shard_bits);
+        self.shard_of(below_shard).directory.peek(below_shard, hash).prefetch_probe(hash);
+        hash
+    }
+
+    /// Returns a slot that is not frozen. Unlike `Shard::find`, it reads the clock only to finish a page replacement.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(super) fn find_slot<'g>(
+        &'g self,
+        at: impl Locate<K>,
+        pinned: &'g Pinned,
+    ) -> Option<SlotRef<'g, K>> {
+        loop {
+            let page = self.page(at.hash(), pinned);
+            match at.search(page, pinned) {
+                Some((index, word)) if !word.is_frozen() => {
+                    return Some(SlotRef::new(page, index, word));
+                }
+                // A miss counts only in a page that was not frozen: the key may be in a successor.
+                None if !page.insertion().is_frozen() => return None,
+                _ => self.replace(at.hash(), page, pinned),
+            }
+        }
+    }
+
+    #[cold]
+    pub(super) fn replace(&self, hash: Hash, page: &Page<K>, pinned: &Pinned) {
+        self.shard(hash).replace_page(page, &self.ctx(self.clock.now(), pinned));
+    }
+
     /// Pins the page of a hash, and takes step 1 of an insertion there.
     #[inline(always)]
     pub(super) fn start_search<'g>(

@@ -21,8 +21,8 @@ use crate::table::waiting::waiters::Request;
 pub(crate) enum FirstTry {
     /// The lease was passed to the caller.
     Granted,
-    /// The resource appears to be held. This is a hint, and was not counted as a rejection.
-    Busy,
+    /// The resource appears to be held. This is a hint, and was not counted, as the caller may wait.
+    Rejected,
     /// The request needs the general path, for example because the sweeper is not running yet or the page is full.
     Skipped,
 }
@@ -51,7 +51,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                     Some(found) => {
                         match self.decide(found, hash, request, self.stripes.tally_of(&peek)) {
                             Decision::Granted(lease) => Some(lease),
-                            _ if is_busy(found, request.now) => return FirstTry::Busy,
+                            _ if is_busy(found, request.now) => return FirstTry::Rejected,
                             _ => None,
                         }
                     }
@@ -83,7 +83,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         };
         match self.decide(found, hash, Request { holder, ticks, now }, self.stripes.tally()) {
             Decision::Granted(lease) => keep(lease),
-            _ if is_busy(found, now) => FirstTry::Busy,
+            _ if is_busy(found, now) => FirstTry::Rejected,
             _ => FirstTry::Skipped,
         }
     }

@@ -45,7 +45,7 @@ pub(super) enum Decision {
 pub(crate) enum Attempt {
     Granted(Handle),
     /// The resource is held, or others wait for it.
-    Refused(Word),
+    Rejected(Word),
     /// The slot or its page has changed: the caller searches again.
     Again,
 }
@@ -242,15 +242,9 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// page pinned or protected.
     #[inline(always)]
     pub(crate) fn schedule_expiration(&self, page: &Page<K>, deadline: u64) {
-        if !self.is_expiration_scheduled(page, deadline) {
+        if page.due.is_after(past(deadline)) {
             self.due_pages.add(page, past(deadline));
         }
-    }
-
-    /// Returns whether the sweeper looks at a page when a lease with this deadline is over.
-    #[inline(always)]
-    pub(crate) fn is_expiration_scheduled(&self, page: &Page<K>, deadline: u64) -> bool {
-        !page.due.is_after(past(deadline))
     }
 }
 
@@ -269,7 +263,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     ) -> Option<Result<Handle, TryAcquireError>> {
         match attempt {
             Attempt::Granted(handle) => Some(Ok(handle)),
-            Attempt::Refused(word) => {
+            Attempt::Rejected(word) => {
                 self.stripes.add(Counter::Refusal, 1);
                 Some(Err(TryAcquireError::Held(self.held(found, hash, word, now))))
             }
@@ -277,7 +271,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         }
     }
 
-    /// Makes one attempt at the slot that was found. An attempt that is refused is not counted: the caller may wait.
+    /// Makes one attempt at the slot that was found. A rejection is not counted: the caller may wait.
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn attempt(
         &self,
@@ -304,7 +298,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 }
                 // The slot cannot be granted again: end what is in it, and go on in another slot.
                 AcquireStep::Bury { next, ended } => (next, ended, false),
-                AcquireStep::Refused => return Attempt::Refused(word),
+                AcquireStep::Rejected => return Attempt::Rejected(word),
                 // Another thread buried the slot, froze the page, or came to wait since the word was found.
                 AcquireStep::Dead | AcquireStep::Frozen | AcquireStep::Waited => {
                     return Attempt::Again;
@@ -379,7 +373,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         }
     }
 
-    /// Makes the error of a refusal. The lease is reclaimable one tick after its deadline, and the time until then is
+    /// Makes the error of a rejection. The lease is reclaimable one tick after its deadline, and the time until then is
     /// rounded up: no earlier attempt can succeed.
     #[cold]
     fn held(&self, found: &SlotRef<'_, K>, hash: Hash, word: Word, now: u64) -> Held {
@@ -411,7 +405,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     ) -> Attempt {
         let &SlotRef { page, word, .. } = found;
         if word.is_leased() && !word.is_reclaimable(page.time(request.now)) {
-            return Attempt::Refused(word);
+            return Attempt::Rejected(word);
         }
         let shard = self.shard(hash);
         let from = if word.is_leased() {

@@ -12,6 +12,19 @@
 //! The calls below start with a peek, and pin only if they find something unusual. Rarer ones, such as `revoke`, always pin.
 //! `inspect` takes the steps of a linked peek with a pin's hazard pointer. `docs/internals/protocol.md` has the proofs.
 //!
+//! # Terms
+//!
+//! | Term | Meaning |
+//! |---|---|
+//! | **stamp** | the part of a word that counts its slot's grants |
+//! | **life** | one use of a page's memory, until the page is replaced |
+//! | **draft** | a page that a replacement is still filling, and may discard |
+//! | **floor** | the first tick of a page's current life, above all ticks of its earlier lives |
+//! | to **bury** a slot | to mark it dead, so that its key moves to a new slot |
+//! | **P4** | the invariant that what a peek reads counts only after a CAS or a second load of the word |
+//! | **P7** | the invariant that no operation acts on a draft |
+//! | **P8** | the invariant that only one thread at a time may be about to store a slot's holder |
+//!
 //! # A grant, a rejection or a takeover
 //!
 //! 1. `acquire` in [`acquire`] hashes the key and finds the slot of a 64-bit integer in a peek. `acquire_linked` finds any other.
@@ -63,7 +76,7 @@
 //! 5. [`state`], [`linked`]: the parts of a table, which all its handles share; peeks and pins
 //! 6. [`hand_over`]: ending a lease in favour of the next waiter
 //! 7. [`grant`], [`new_key`]: granting one slot, or rejecting the request; inserting a key with its first lease
-//! 8. [`evict`], [`find`], [`acquire`]: making room in a full table; finding or inserting a requested key; the requests
+//! 8. [`evict`], [`find`], [`acquire`]: making room in a full table; finding or inserting a key; the requests
 //! 9. [`reacquire`]: granting a resource to the holder that has it already
 //! 10. [`hold`], [`renew`], [`release`], [`by_grant`]: what a holder does with its lease: check, renew, release
 //! 11. [`inspect`]: what other holders can do with a lease: inspect it, and revoke it

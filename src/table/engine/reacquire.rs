@@ -25,12 +25,14 @@ use crate::table::store::word::STAMP_MAX;
 use crate::table::waiting::waiters::Request;
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
-    /// Grants a resource by key, also if `former` has it: then ends that lease, even while others wait.
+    /// Grants a resource by key, even if `former_holder` has it: that lease then ends, even while others wait.
+    ///
+    /// `former_holder` is the id under which the caller held the resource. It may differ from `holder`.
     pub(crate) fn reacquire<Q>(
         &self,
         hash: Hash,
         key: &Q,
-        former: HolderId,
+        former_holder: HolderId,
         holder: HolderId,
         term: Duration,
     ) -> Result<Handle, TryAcquireError>
@@ -45,9 +47,9 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             let found = self.find_or_insert(hash, key, &self.ctx(self.clock.now(), &pinned))?;
             let request = Request { holder, ticks, now: self.clock.now() };
             let attempt = match self.attempt(&found, hash, request, &pinned) {
-                Attempt::Refused(word) => {
+                Attempt::Rejected(word) => {
                     let found = SlotRef { word, ..found };
-                    self.replace_lease_of(former, &found, hash, request, &pinned)
+                    self.replace_lease_of(former_holder, &found, hash, request, &pinned)
                 }
                 attempt => attempt,
             };
@@ -57,21 +59,23 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         }
     }
 
-    /// Ends the lease in a word and grants the resource to the caller, if the lease is `former`'s and is not being
+    /// Ends the lease in a word and grants the resource to the caller, if the lease is `former_holder`'s and is not being
     /// revoked. Requests that wait for the resource keep their places.
     fn replace_lease_of(
         &self,
-        former: HolderId,
+        former_holder: HolderId,
         found: &SlotRef<'_, K>,
         hash: Hash,
         mut request: Request,
         pinned: &Pinned,
     ) -> Attempt {
         let &SlotRef { page, slot, index, word } = found;
-        let is_its = slot.holder_of(word.stamp()) == Some(former);
-        let ended = word.end_by_reacquire(page.time(request.now)).filter(|_| is_its);
-        let Some(cause) = ended else {
-            return Attempt::Refused(word);
+        // 1. Reject the request if another holder has the lease, or it is being revoked.
+        if slot.holder_of(word.stamp()) != Some(former_holder) {
+            return Attempt::Rejected(word);
+        }
+        let Some(cause) = word.end_by_reacquire(page.time(request.now)) else {
+            return Attempt::Rejected(word);
         };
         if word.stamp() == STAMP_MAX {
             // The slot cannot be granted again. The holder gives the lease up. If there is no waiter, it is granted
@@ -79,12 +83,14 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             self.hand_over(found, hash, HandOverFrom::Lease(cause), request.now, pinned);
             return Attempt::Again;
         }
-        let mut report =
-            self.events.report(page, index, word, EndCause::of(cause), request.now, pinned);
+        // 2. Make the report of the old lease. That comes before the CAS, as cloning the key may panic.
+        let end_cause = EndCause::of(cause);
+        let mut report = self.events.report(page, index, word, end_cause, request.now, pinned);
         if report.is_some() {
-            // As in `attempt`.
+            // The term counts from the grant, and cloning the key may have taken longer than that.
             request.now = self.clock.now().max(request.now);
         }
+        // 3. Replace the lease with one CAS. Unlike a grant in `attempt`, this keeps the waited bit.
         let Some((since, deadline)) = self.term_in(page, hash, request, pinned) else {
             return Attempt::Again;
         };
@@ -95,9 +101,11 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         }
         self.count_grant(Some(cause), true);
         self.schedule_expiration(page, deadline);
+        // 4. A subscription that began after step 2 does not change a waited word, so its report is made only now.
         let now = request.now;
-        let late = (found, Some(EndCause::of(cause)), Some(former));
-        self.events.report_late(&mut report, late, now, pinned);
+        let old_lease = (found, Some(end_cause), Some(former_holder));
+        self.events.report_late(&mut report, old_lease, now, pinned);
+        // 5. Finish the grant, and then emit the report.
         let _report = PendingReport { ended: report, events: &self.events, now, pinned };
         let won = NewGrant { granted: granted.unwaited(), since };
         Attempt::Granted(self.finish_grant(*found, hash, won, request))

@@ -146,6 +146,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Renews a lease that is not as its handle last saw it, or a grant that has no handle.
+    ///
+    /// This keeps the pinned path out of [`renew`](Self::renew), which is inlined.
     #[cold]
     #[inline(never)]
     pub(crate) fn renew_slow(
@@ -172,7 +174,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
     /// Like [`renew_ahead`](Self::renew_ahead), but also shortens the lease. The term is cut to the longest one. The metrics
     /// do not count this.
-    pub(crate) fn set_term(
+    pub(crate) fn adjust_term(
         &self,
         handle: &Handle,
         ticks: u64,

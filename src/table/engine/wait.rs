@@ -94,7 +94,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 match self.attempt(&found, hash, request, &pinned) {
                     Attempt::Granted(handle) => return Ok(GrantedOrQueued::Granted(handle)),
                     Attempt::Again => continue,
-                    Attempt::Refused(_) => {}
+                    Attempt::Rejected(_) => {}
                 }
             }
             // 3. Join the queue, if the resource is still held.

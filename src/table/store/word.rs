@@ -124,7 +124,7 @@ pub(crate) enum AcquireStep {
     /// Search again: the slot is dead, and the resource has another slot or gets one.
     Dead,
     /// Give up, or wait: the resource is held.
-    Refused,
+    Rejected,
     /// Take the lock of the queues: the first waiter is granted before the caller.
     Waited,
     /// Complete the replacement of the page, and search again.
@@ -461,7 +461,7 @@ impl Word {
             State::Vacant if self.stamp() == STAMP_MAX => return AcquireStep::Dead,
             State::Vacant => None,
             _ if self.is_reclaimable(now) => Some(Cause::Expired),
-            _ => return AcquireStep::Refused,
+            _ => return AcquireStep::Rejected,
         };
         // 2. No, or it ends now. Can the slot be granted once more?
         if recorded && self.stamp() != STAMP_MAX {

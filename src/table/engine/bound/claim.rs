@@ -17,7 +17,7 @@ use crate::key::Key;
 use crate::key::into_key::IntoKey;
 use crate::sync::panics;
 use crate::sync::pin::Pinned;
-use crate::table::engine::by_key::{Known, Locate};
+use crate::table::engine::find::{Known, Locate};
 use crate::table::store::hash::Hash;
 use crate::table::store::slot_ref::SlotRef;
 use crate::table::store::word::session::SessionState;
@@ -110,7 +110,7 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
                 // The slot was made for a queue that lost its own. This hands it to the first waiter.
                 AcquireStep::Waited => _ = engine.attempt(&found, hash, request, pinned),
                 AcquireStep::Frozen => engine.replace(hash, page, pinned),
-                AcquireStep::Dead | AcquireStep::Refused => {}
+                AcquireStep::Dead | AcquireStep::Rejected => {}
             }
         }
         Err(NotClaimed::Busy)

@@ -12,7 +12,7 @@ use crate::collections::sort::sort_by_rank;
 use crate::key::Key;
 use crate::sync::panics::catch;
 use crate::sync::{locals, wake};
-use crate::table::engine::by_key::Known;
+use crate::table::engine::find::Known;
 use crate::table::expiry::swept::{Sweeping, Swept};
 use crate::table::store::page::SLOTS;
 use crate::table::store::slot_ref::SlotRef;

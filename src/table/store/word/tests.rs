@@ -177,7 +177,7 @@ fn plain_acquire(word: Word, now: u64, deadline: u64, recorded: bool) -> Acquire
         (_, State::Vacant) if word.stamp() == STAMP_MAX => return AcquireStep::Dead,
         (_, State::Vacant) => None,
         _ if over => Some(Cause::Expired),
-        _ => return AcquireStep::Refused,
+        _ => return AcquireStep::Rejected,
     };
     if recorded && word.stamp() < STAMP_MAX {
         let next = Word::new(deadline, word.stamp() + 1, State::Held);
@@ -393,7 +393,7 @@ fn next_words(word: Word, now: u64, deadline: u64) -> Vec<Word> {
                     next.push(to);
                 }
                 AcquireStep::Dead
-                | AcquireStep::Refused
+                | AcquireStep::Rejected
                 | AcquireStep::Frozen
                 | AcquireStep::Waited => {}
             }
