@@ -16,7 +16,7 @@ use leasehold::{IntoKey, Key, Stats, Token};
 
 use crate::support::channel::channel;
 use crate::support::ends::{received, sweep_all};
-use crate::support::keys::{Census, Odd, Op, has_acted, meanwhile};
+use crate::support::keys::{Census, Odd, Op, has_acted, meanwhile, planned_panic};
 use crate::support::pausing::{Pausing, has_paused, pause_at};
 use crate::support::table::*;
 use crate::support::threads::spawn_in;
@@ -406,4 +406,28 @@ fn a_reported_release_by_key_searches_once() {
     census.plan(move |op, _| _ = seen.send(op));
     table.release_by_key(&key, token).unwrap();
     assert_eq!(operations.try_iter().filter(|op| *op == Op::Eq).count(), 1);
+}
+
+/// After a key's panic, its page is due only a second later, although it has an expired lease. So a takeover cannot rely
+/// on the schedule of the lease that it ends.
+#[test]
+fn a_takeover_schedules_its_expiry() {
+    let term = Duration::from_millis(10);
+    let clock = ManualClock::new();
+    let table: Table<Odd> = build(&clock, |setup| setup.shards(1).sweep_by_hand());
+    let census = Census::new();
+    let [bystander, key] = [0, 1].map(|id| Odd::new(id, &census));
+    let ends = table.subscribe(1).unwrap();
+    let other_lease = table.try_acquire(&bystander, holder(1), HOUR).unwrap();
+    table.try_acquire(&key, holder(1), term).unwrap().into_grant();
+    clock.advance(2 * term);
+    meanwhile(Op::Clone, || planned_panic());
+    assert_eq!(table.sweep(100).unwrap().panics, 1);
+
+    // This release finds no subscription, and switches reports off. So the takeover needs no pin.
+    drop(ends);
+    drop(other_lease);
+    table.try_acquire(&key, holder(2), term).unwrap().into_grant();
+    clock.advance(2 * term);
+    assert_eq!(table.sweep(100).unwrap().expired, 1);
 }

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use leasehold::Token;
 use leasehold::clock::ManualClock;
@@ -419,5 +420,30 @@ fn shared_resource_moves() {
         assert!(resource.try_acquire(holder(9), TERM).is_err(), "it is held, also for its holder");
         thread.join().unwrap();
         outcomes.reach("refused");
+    });
+}
+
+/// A renewal loads the word of an expired lease, the base of the page's next life, and the floor of the old one. The
+/// page's time is then that floor, so the lease seems valid and long enough. Only the second load of the word rejects it.
+#[test]
+fn unchanged_renewal_against_reuse() {
+    leasehold::fence_hazard_pointers();
+    explore(1, &["lost"], |outcomes| {
+        let clock = ManualClock::new();
+        let table = table(&clock);
+        let token = table.try_acquire(&1, holder(1), TERM).unwrap().into_grant().token();
+        clock.advance(2 * TERM);
+        // SAFETY: it is a page of this table.
+        unsafe { Peek::Repeated.prepare(&table, table.place_of(&1).page) };
+        let other = table.clone();
+        let rival = thread::spawn(move || {
+            // The next life's base is later than the old one only if this exceeds the step of `top`.
+            clock.advance(Duration::from_secs(2));
+            other.evict_beside(&1);
+            other.evict_beside(&1);
+        });
+        assert!(table.renew_by_key(&1, token, TERM / 2).is_err(), "it had expired before the call");
+        rival.join().unwrap();
+        outcomes.reach("lost");
     });
 }

@@ -297,3 +297,25 @@ fn release_by_key_against_the_first_subscription() {
     model::<u64>();
     model::<Name>();
 }
+
+/// `set_term` stalls between its CAS and its schedule. The page is then due at the old deadline, so a takeover of the
+/// shortened lease must schedule its own expiry.
+#[test]
+fn takeover_behind_a_stalled_set_term() {
+    at_each_load(|stall| {
+        let scene = Scene::<u64>::new(By::Key);
+        let token = scene.request(1, 100 * TERM).unwrap().token();
+        let other = scene.clone();
+        let rival = stall.spawn(move || {
+            // This also gives the thread a stripe, which a peek needs.
+            _ = other.table.sweep(100).unwrap();
+            other.clock.advance(2 * TERM);
+            if other.request(2, TERM).is_some() {
+                other.clock.advance(2 * TERM);
+                assert_eq!(other.table.sweep(100).unwrap().expired, 1);
+            }
+        });
+        _ = scene.table.set_term(&scene.key, token, TERM);
+        rival.join();
+    });
+}
