@@ -21,7 +21,8 @@ use crate::table::engine::state::Engine;
 /// Receives the sessions that expire, with their values. Created by [`Sessions::expired`](super::Sessions::expired).
 ///
 /// The queue is unbounded, so a slow receiver loses nothing and delays nothing. Several receivers share it, and each
-/// session goes to one of them. Dropping the last receiver drops what is queued.
+/// session goes to one of them. Dropping the last receiver drops what is queued. To detect a stuck receiver, export
+/// [`len`](Self::len) as a metric.
 ///
 /// While thousands of expiries are queued, busy inserters yield their CPU to a fast receiver, but not to a slow or stuck one.
 ///
@@ -113,6 +114,39 @@ impl<K: Key, V> Expiries<K, V> {
     /// Returns an iterator that blocks for each expiry, until the stream ends.
     pub fn iter(&mut self) -> impl Iterator<Item = Expired<K, V>> {
         core::iter::from_fn(|| self.recv())
+    }
+
+    /// Returns the number of expiries in the queue that all receivers share.
+    ///
+    /// Unlike [`try_recv`](Self::try_recv), it does not sweep, so a session counts only once its expiry has been found. It can
+    /// also count a session that expired during an `upsert` that left no value, which no receiver gets.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::Sessions;
+    /// use leasehold::clock::ManualClock;
+    /// use std::time::Duration;
+    ///
+    /// let clock = ManualClock::new();
+    /// let sessions = Sessions::builder().clock(clock.clone()).sweep_by_hand().build();
+    /// let expired = sessions.expired();
+    /// sessions.try_insert(7_u64, "cart", Duration::from_secs(30)).unwrap();
+    /// assert!(expired.is_empty());
+    ///
+    /// clock.advance(Duration::from_secs(31));
+    /// sessions.sweep();
+    /// assert_eq!(expired.len(), 1);
+    /// ```
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.outbox.published.len()
+    }
+
+    /// Returns whether no expiry is queued. Like [`len`](Self::len), it does not sweep.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        !self.outbox.has_next()
     }
 
     fn poll_recv(&mut self, cx: &Context<'_>) -> Poll<Option<Expired<K, V>>> {

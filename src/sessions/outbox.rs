@@ -383,6 +383,29 @@ mod tests {
     }
 
     #[test]
+    fn the_length_of_the_queue_is_exact_within_and_between_batches() {
+        let clock = ManualClock::new();
+        let sessions = Sessions::<u64, ()>::builder().clock(clock.clone()).sweep_by_hand().build();
+        let expired = sessions.expired();
+        let observer = sessions.expired();
+        let mut queued = 0;
+        for batch in [1, 5, 300] {
+            for key in 0..batch {
+                assert!(sessions.try_insert(key, (), Duration::from_secs(1)).is_ok());
+            }
+            clock.advance(Duration::from_secs(2));
+            assert_eq!(observer.len(), queued, "it does not sweep");
+            sessions.sweep();
+            queued += batch as usize;
+        }
+        for left in (1..=queued).rev() {
+            assert_eq!((observer.len(), observer.is_empty()), (left, false));
+            assert!(expired.try_recv().is_some());
+        }
+        assert_eq!((observer.len(), observer.is_empty()), (0, true));
+    }
+
+    #[test]
     fn the_pause_of_a_receiver_with_a_backlog_counts_in_full() {
         let sessions =
             Sessions::<u64, ()>::builder().clock(|| Duration::ZERO).sweep_by_hand().build();

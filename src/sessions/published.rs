@@ -87,6 +87,16 @@ impl<K> Published<K> {
         self.backlog.load(Ordering::Relaxed) as usize
     }
 
+    /// Returns the number of letters that wait.
+    pub(super) fn len(&self) -> usize {
+        // The backlog falls only under this lock, when the last letter of a batch is taken.
+        let consumers = self.consumers.lock();
+        match consumers.letters.len() {
+            0 => self.backlog(),
+            left => self.backlog() - (consumers.batch_len - left),
+        }
+    }
+
     /// Appends letters. The caller holds the outbox's lock, and has at least one.
     pub(super) fn push(&self, letters: Vec<Letter<K>>) {
         // Relaxed: the queue orders it before the subtraction in `end_batch`.
