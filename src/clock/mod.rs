@@ -49,8 +49,9 @@ use crate::sync::std_arc::Arc;
 ///
 /// [`BootClock`], which remote leases use, behaves like `StdClock` but also counts the time in suspend.
 ///
-/// Steps of the wall clock (manual, NTP or leap seconds) affect none of them. NTP does slew the system's monotonic
-/// clock, and so `StdClock` and `CoarseClock`, by at most 500 ppm.
+/// Steps of the wall clock (manual, NTP or leap seconds) affect none of them, except
+/// [`QuantaClock`'s fallback on Apple's systems](QuantaClock#limits). NTP does slew the system's monotonic clock, and so
+/// `StdClock` and `CoarseClock`: ntpd by at most 500 ppm, and chrony by up to 8%.
 ///
 /// # Implementing a clock
 ///

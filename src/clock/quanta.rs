@@ -1,5 +1,8 @@
 //! The default clock: the processor's cycle counter.
 
+#[cfg(any(leasehold_loom, leasehold_shuttle))]
+mod modelled;
+
 use core::fmt;
 use core::ops::RangeInclusive;
 use core::time::Duration;
@@ -7,6 +10,8 @@ use std::time::Instant;
 
 use crossbeam_utils::CachePadded;
 
+#[cfg(any(leasehold_loom, leasehold_shuttle))]
+use self::modelled::{Sources, Window};
 use super::calibration::{Clocks, SPAN, verify};
 use super::std_clock::RATE;
 #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
@@ -22,7 +27,8 @@ use crate::threads::fork::SetUp;
 /// The clock never steps back by more than 125 ms, even if the counter does. A counter can restart from zero when the
 /// machine resumes from a suspend, fall when a virtual machine is migrated, or lag on one core. Once a reading shows
 /// that, the whole process continues on the system's monotonic clock, at the same tick rate. Leases and timeouts then
-/// still expire. The change is permanent, and readings take two to three times as long afterwards.
+/// still expire. The change is permanent, and readings take two to three times as long afterwards. The `source` in
+/// the clock's `Debug` output shows whether it has happened.
 ///
 /// The time since the last reading counts as the system's clock has measured it. The change can add up to 125 ms to
 /// that, and so end leases that much early, once. Readings are lock-free, and write to shared memory about ten times a
@@ -31,13 +37,15 @@ use crate::threads::fork::SetUp;
 /// # Limits
 ///
 /// - **The rate is approximate.** The counter is calibrated once per process and then checked against the OS clock, in
-///   a way that preemption cannot distort. The error is at most 0.05%, unless the OS clock is too coarse to show that.
-///   The rate is the same for every table of the process, and is not corrected later. An implausible result (below 10
-///   kHz, above 128 GHz) is replaced by 1 GHz.
+///   a way that preemption cannot distort. It is within 0.05% of that clock's rate at the time, unless the OS clock is
+///   too coarse to show that. chrony may slew the OS clock by 8%, so a calibration during a slew can be that wrong. An
+///   implausible result (below 10 kHz, above 128 GHz) is replaced by 1 GHz.
+/// - **The rate is never corrected.** After a snapshot is restored onto a counter that is 1.5 times as fast, a lease of
+///   3 s lasts 2 s.
 /// - **Suspension depends on the hardware.** The time in suspend counts if the counter keeps running, and not if it
 ///   stops. If the counter restarts, that time counts only if it does for [`StdClock`](super::StdClock).
-/// - **A jump forward ends leases early.** Migrating or restoring a virtual machine can cause one. The clock does not
-///   check whether the OS has marked the counter unstable.
+/// - **A jump forward ends leases early.** Migrating or restoring a virtual machine can cause one. The jump stays, even
+///   if the counter returns at once. The clock does not check whether the OS has marked the counter unstable.
 /// - **A step back can go unnoticed** if it is below 125 ms plus the time for which the process has not read the clock.
 ///   Leases then last that much longer.
 /// - **Cores can disagree.** Their counters are normally within a few nanoseconds, and reads are not serialised with
@@ -48,8 +56,9 @@ use crate::threads::fork::SetUp;
 /// [`StdClock`](super::StdClock) or [`BootClock`](super::BootClock). Reading them takes two to three times as long.
 ///
 /// Without a counter that runs at a constant rate, this clock reads the system's monotonic clock instead, in ticks of
-/// 1.024 µs. Under Miri, and in a process that was forked while another thread calibrated the counter, it reads a
-/// [`BootClock`].
+/// 1.024 µs. Those readings are not checked for steps. On Apple's systems, that source is `CLOCK_MONOTONIC`, which is
+/// derived from the wall clock and can step back. Under Miri, and in a process that was forked while another thread
+/// calibrated the counter, it reads a [`BootClock`].
 ///
 /// # Example
 ///
@@ -70,7 +79,7 @@ impl QuantaClock {
     /// Creates a clock on the best counter of this machine.
     ///
     /// The first call in a process calibrates the counter, which takes up to 200 ms, and checks the result, which
-    /// normally takes 1 ms.
+    /// normally takes 1 ms, and up to 255 ms if the thread is preempted.
     ///
     /// # Example
     ///
@@ -107,13 +116,11 @@ impl QuantaClock {
 
 /// The calibrated counter, which all clocks of a process share.
 struct Source {
-    /// Closed from the start if `counter` is an OS clock. Models have none, as their atomics cannot be in a static.
-    #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
+    /// Closed from the start if `counter` is an OS clock.
     window: Window,
     /// Tick 0 of the OS clock that replaces a faulty counter. `None` if `counter` is itself an OS clock.
     ///
     /// It is not a [`BootClock`]. Threads sleep by `Instant`, so the sweeper would otherwise be late after a suspend.
-    #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
     origin: Option<Instant>,
     /// `None` if the counter cannot be calibrated in this process.
     counter: Option<::quanta::Clock>,
@@ -125,15 +132,7 @@ struct Source {
 impl Source {
     /// Returns a source whose readings are not checked.
     const fn unguarded(counter: Option<::quanta::Clock>, shift: u32, rate: TickRate) -> Self {
-        Self {
-            #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
-            window: Window::closed(),
-            #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
-            origin: None,
-            counter,
-            shift,
-            rate,
-        }
+        Self { window: Window::closed(), origin: None, counter, shift, rate }
     }
 
     /// Returns a source on a counter of which 2^[`SPAN`] counts are said to last `claimed` nanoseconds.
@@ -153,10 +152,7 @@ impl Source {
             None => BootClock.now(),
         }
     }
-}
 
-#[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
-impl Source {
     fn guarded(mut self) -> Self {
         self.origin = Some(Instant::now());
         self.window = Window::open(self.shift, self.rate, &self);
@@ -179,20 +175,17 @@ impl Source {
     fn now_outside_window(&self) -> u64 {
         if self.origin.is_some() { self.window.read(self) } else { self.raw() >> self.shift }
     }
-}
 
-#[cfg(any(leasehold_loom, leasehold_shuttle))]
-impl Source {
-    fn guarded(self) -> Self {
-        self
-    }
-
-    fn now(&self) -> u64 {
-        self.raw() >> self.shift
+    /// Returns what the clock reads, and why if that has changed.
+    fn name(&self) -> &'static str {
+        match self.origin {
+            None => "OS clock",
+            Some(_) if self.window.is_closed() => "OS clock, after the cycle counter stepped back",
+            Some(_) => "cycle counter",
+        }
     }
 }
 
-#[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 impl Sources for Source {
     /// On x86-64, only the TSC gets an open window. So this needs no call into `quanta` there.
     #[inline(always)]
@@ -243,7 +236,12 @@ impl Clock for QuantaClock {
 
 impl fmt::Debug for QuantaClock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("QuantaClock").field("now", &self.now()).field("rate", &self.rate()).finish()
+        // The reading comes first, as it may be the one that changes the source.
+        f.debug_struct("QuantaClock")
+            .field("now", &self.now())
+            .field("rate", &self.rate())
+            .field("source", &self.source.name())
+            .finish()
     }
 }
 
@@ -387,6 +385,35 @@ mod tests {
         let by_quanta = Source::unguarded(counter.clone(), *shift, *rate);
         assert!([by_quanta.now(), clock.now(), by_quanta.now()].is_sorted());
         assert!(!is_tsc(&::quanta::Clock::mock().0, 1 << 38));
+    }
+
+    #[test]
+    fn the_debug_output_names_the_source() {
+        /// Is ahead of every real counter, so that the next real reading is a step back.
+        struct Ahead;
+
+        impl Sources for Ahead {
+            fn count(&self) -> u64 {
+                1 << 62
+            }
+
+            fn os_tick(&self) -> u64 {
+                0
+            }
+        }
+
+        let text = |source| {
+            let source = Box::leak(Box::new(CachePadded::new(source)));
+            format!("{:?}", QuantaClock { source })
+        };
+        let unguarded = || Source::unguarded(None, 10, RATE);
+        assert!(text(unguarded()).contains(r#"source: "OS clock""#));
+        // Only these processors have a guarded counter.
+        if cfg!(any(target_arch = "x86_64", target_arch = "aarch64")) {
+            assert!(text(unguarded().guarded()).contains(r#"source: "cycle counter""#));
+            let window = Window::open(10, RATE, &Ahead);
+            assert!(text(Source { window, ..unguarded().guarded() }).contains("stepped back"));
+        }
     }
 
     #[test]

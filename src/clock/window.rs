@@ -172,6 +172,12 @@ impl Window {
         }
     }
 
+    /// Returns whether readings come from the OS clock.
+    pub(super) fn is_closed(&self) -> bool {
+        // Relaxed: it is only reported.
+        State(self.state.load(Ordering::Relaxed)).final_offset().is_some()
+    }
+
     /// Returns whether the state was still `old`.
     fn replace(&self, old: State, new: State) -> bool {
         // Release: pairs with the Acquire in `read`. Relaxed on failure: the caller loads the state again.

@@ -2,7 +2,7 @@
 
 use core::cell::Cell;
 
-use super::{Ordering, Sources, State, TickRate, Window};
+use super::{Sources, TickRate, Window};
 
 const SHIFT: u32 = 10;
 
@@ -53,7 +53,6 @@ impl WindowModel {
 
     /// Returns whether the clock has changed to the OS clock.
     pub fn is_closed(&self) -> bool {
-        // Relaxed: models ask after they have joined their threads.
-        State(self.0.state.load(Ordering::Relaxed)).final_offset().is_some()
+        self.0.is_closed()
     }
 }
