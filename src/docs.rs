@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`guide`] | choosing a type, glossary, fencing, testing, guarantees |
 //! | [`actors`] | actors and thread pools: a supervisor, a shutdown, a test |
-//! | [`service`] | in a web service: idempotency keys, a limit per tenant, logins, jobs, shutdown |
+//! | [`service`] | in a web service: a limit per tenant, logins, jobs, shutdown |
 //! | [`table`] | the lease table: supervised partitions, the sweeper, metrics |
 //! | [`lock`] | keyed locks that never expire, and their reports |
 //! | [`sessions`] | lease servers: leases by key and token, with a value |

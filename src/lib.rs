@@ -48,8 +48,8 @@
 //!
 //! # In a web service
 //!
-//! [In a web service](docs::service) combines the types on axum: idempotency keys, a concurrency limit per tenant, logins
-//! that expire, background jobs with retries, a graceful shutdown, and tests on tokio's paused clock.
+//! [In a web service](docs::service) combines the types on axum: a concurrency limit per tenant, logins that expire,
+//! background jobs with retries, a graceful shutdown, and tests on tokio's paused clock.
 //!
 //! # In a thread pool
 //!

@@ -126,8 +126,8 @@ impl<K: Key, V: Send + 'static> SessionsBuilder<K, V> {
     /// sweeper next polls the clock, which it does every 20 ms while there are sessions and for some
     /// minutes longer. It need not poll a `StdClock`, a `QuantaClock`, or a `CoarseClock` with a short period.
     ///
-    /// A TTL is only as exact as its clock. The default one is calibrated, and was off by up to 61 ppm, or 5 s a day. A
-    /// [`StdClock`](crate::clock::StdClock) follows `Instant` instead.
+    /// A TTL is only as exact as its clock. The default one is [calibrated once](crate::clock::QuantaClock#limits), and can
+    /// be off by seconds per day. A [`StdClock`](crate::clock::StdClock) follows `Instant` instead.
     #[doc(alias("pause", "time source"))]
     pub fn clock<Kind>(self, clock: impl IntoClock<Kind>) -> Self {
         let kind = if clock.__is_steady() { Time::Steady } else { Time::Custom };

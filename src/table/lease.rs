@@ -52,10 +52,13 @@ pub enum Status {
 /// The guard is `Sync`, so threads can share it. But renew from the work itself: a heartbeat thread would keep the lease
 /// of a hung worker.
 ///
-/// The methods are lock-free and never block, with two exceptions. If a request
-/// [waits](crate::docs::holding#waiting-for-a-lease) for the resource, releasing or dropping the guard takes the lock
-/// of the shard's queues, and wakes the next waiter. And reporting the end to a subscription or a listener can
-/// [spin behind a preempted thread](crate::docs::guide#what-is-lock-free).
+/// The methods are lock-free and never block, with three exceptions:
+///
+/// - If a request [waits](crate::docs::holding#waiting-for-a-lease) for the resource, releasing or dropping the guard
+///   takes the lock of the shard's queues, and wakes the next waiter.
+/// - Ending a lease that is older than the table's first subscription takes a short lock too.
+/// - Reporting the end to a subscription or a listener can
+///   [spin behind a preempted thread](crate::docs::guide#what-is-lock-free).
 ///
 /// # Example
 ///
