@@ -130,7 +130,8 @@ pub(crate) fn draw(results: &Results) -> Option<Svg> {
     let mut svg = Svg::new(TITLE, SIZE);
     held_keys(&mut svg, results);
     tail_latency(&mut svg, results);
-    let note = "Lower is better. The cells are held_* and tail_*.";
+    let note =
+        "Lower is better. A maximum is the largest of all runs. The cells are held_* and tail_*.";
     svg.text((HELD.left - GUTTER, SIZE.1 - 12.0), Text::Note, note);
     Some(svg)
 }

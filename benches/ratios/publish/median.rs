@@ -5,7 +5,7 @@
 /// Returns the fields of a cell, from those of each of its runs. Fields are pairs of a name and a value.
 ///
 /// A comparison shows the run with the median ratio. Other cells show the median of each value, but the sums of the
-/// requests and stalls, as a median could hide a stall.
+/// requests and stalls, as a median could hide a stall. For the same reason, a maximum is the largest of all runs.
 pub(super) fn of_runs(cell: &str, runs: &[&str]) -> String {
     if let [only] = runs {
         return (*only).to_owned();
@@ -13,10 +13,15 @@ pub(super) fn of_runs(cell: &str, runs: &[&str]) -> String {
     if !pairs(runs[0]).any(|(name, _)| name == "ratio") {
         let combined = |name| match name {
             "over_1ms" | "requests" => runs.iter().map(|run| value(run, name)).sum(),
+            "max_ns" => largest(runs, name),
             _ => median(runs, name),
         };
         let fields = pairs(runs[0]).map(|(name, _)| format!("{name} {}", combined(name)));
         return Vec::from_iter(fields).join(" ");
+    }
+    if compares_maxima(cell) {
+        let [ours, baseline] = ["ours_ns", "ref_ns"].map(|name| largest(runs, name));
+        return format!("ours_ns {ours} ref_ns {baseline} ratio {:.3}", ours / baseline);
     }
     if shares_baseline(cell) {
         // Each cell can have its median in another run, in which the whole machine was faster or slower.
@@ -30,6 +35,21 @@ pub(super) fn of_runs(cell: &str, runs: &[&str]) -> String {
 /// Returns whether the pages compare a cell's time with those of other cells that have the same baseline.
 fn shares_baseline(cell: &str) -> bool {
     cell.starts_with("calls_") || cell.starts_with("held_")
+}
+
+/// Returns whether both times of a comparison are maxima.
+pub(super) fn compares_maxima(cell: &str) -> bool {
+    cell.contains("_max/")
+}
+
+fn largest(runs: &[&str], name: &str) -> f64 {
+    runs.iter().map(|run| value(run, name)).fold(0.0, f64::max)
+}
+
+/// Returns the smallest and the largest value of a field.
+pub(super) fn range(runs: &[&str], name: &str) -> [f64; 2] {
+    let smallest = runs.iter().map(|run| value(run, name)).fold(f64::INFINITY, f64::min);
+    [smallest, largest(runs, name)]
 }
 
 fn median(runs: &[&str], name: &str) -> f64 {

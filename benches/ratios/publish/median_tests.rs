@@ -2,7 +2,7 @@
 
 mod median;
 
-use median::of_runs;
+use median::{of_runs, range};
 
 // The median ratio belongs to neither of the median times, and the ratios sort differently as text.
 const BEST: &str = "ours_ns 60.00 ref_ns 80.00 ratio 0.750 peer scc";
@@ -37,8 +37,28 @@ fn a_single_run_is_unchanged() {
 fn a_cell_without_a_ratio_shows_the_median_of_each_value() {
     let runs = ["p50_ns 200 over_1ms 9", "p50_ns 100 over_1ms 10", "p50_ns 300 over_1ms 0"];
     assert_eq!(of_runs("tail_equal_table", &runs), "p50_ns 200 over_1ms 19");
-    let runs = ["p50 2 max 4 requests 7", "p50 1 max 5 requests 8", "p50 3 max 6 requests 9"];
-    assert_eq!(of_runs("tail_equal_table", &runs), "p50 2 max 5 requests 24");
+    let runs = ["p50 2 p999 4 requests 7", "p50 1 p999 5 requests 8", "p50 3 p999 6 requests 9"];
+    assert_eq!(of_runs("tail_equal_table", &runs), "p50 2 p999 5 requests 24");
+}
+
+#[test]
+fn a_maximum_is_the_largest_of_all_runs() {
+    let mut runs = ["p50_ns 1 max_ns 8045762", "p50_ns 2 max_ns 33257", "p50_ns 3 max_ns 24049"];
+    for _ in 0..3 {
+        assert_eq!(of_runs("tail_equal_table", &runs), "p50_ns 2 max_ns 8045762");
+        runs.rotate_left(1);
+    }
+}
+
+#[test]
+fn a_comparison_of_maxima_shows_the_largest_of_each_side() {
+    let shown = of_runs("grow_max/dashmap", &[BEST, MIDDLE, WORST]);
+    assert_eq!(shown, "ours_ns 700 ref_ns 80 ratio 8.750");
+}
+
+#[test]
+fn a_range_spans_all_runs() {
+    assert_eq!(range(&[BEST, MIDDLE, WORST], "ref_ns"), [25.0, 80.0]);
 }
 
 /// The machine is slowest in the first cell's median run, and fastest in the second cell's.

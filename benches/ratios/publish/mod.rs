@@ -21,7 +21,7 @@ pub(crate) const README: Page =
 const PERFORMANCE: Page = Page {
     file: "docs/performance.md",
     tables: tables::PERFORMANCE,
-    passages: &[passages::RUN, passages::OVERVIEW],
+    passages: &[passages::RUN, passages::OVERVIEW, passages::FURTHER],
 };
 const BENCHES: Page = Page {
     file: "benches/README.md",
@@ -155,6 +155,8 @@ impl Table {
 struct Runs {
     /// The distinct numbers of runs, in ascending order.
     counts: Vec<usize>,
+    /// Whether a maximum of several runs is shown.
+    has_maximum: bool,
 }
 
 impl Runs {
@@ -163,7 +165,11 @@ impl Runs {
         counts.retain(|&count| count > 0);
         counts.sort_unstable();
         counts.dedup();
-        Self { counts }
+        let has_maximum = entries.iter().any(|(cell, field)| {
+            let is_maximum = matches!(field, Field::Max) || median::compares_maxima(cell);
+            is_maximum && results.runs(cell) > 1
+        });
+        Self { counts, has_maximum }
     }
 
     fn is_mixed(&self) -> bool {
@@ -184,10 +190,11 @@ impl Runs {
 
     /// Returns the paragraph below a table. One without medians has none.
     fn caption(&self) -> String {
+        let maximum = if self.has_maximum { ", but a maximum is the largest of all" } else { "" };
         match self.of_medians() {
             None => String::new(),
-            Some(runs) if self.is_mixed() => format!("† The median of {runs} runs.\n\n"),
-            Some(runs) => format!("Each result is the median of {runs} runs.\n\n"),
+            Some(runs) if self.is_mixed() => format!("† The median of {runs} runs{maximum}.\n\n"),
+            Some(runs) => format!("Each result is the median of {runs} runs{maximum}.\n\n"),
         }
     }
 
@@ -199,7 +206,7 @@ impl Runs {
         let which = if self.is_mixed() { "Some results" } else { "The results for `LeaseTable`" };
         format!(
             "{which} are medians of {runs} runs, taken minutes apart. \
-             A cell shows both times of the run with the median ratio."
+             A cell shows both times of the run with the median ratio. A maximum is the largest of all runs."
         )
     }
 }

@@ -3,7 +3,7 @@
 use super::Value::{
     Cell, FastestPeer, LargestRatio, Losses, Machines, Medians, Provenance, Versus,
 };
-use super::results::Field::{Requests, Stalls};
+use super::results::Field::{CpuPercent, Ours, Requests, Stalls};
 use super::{Line, Passage, Value};
 
 const fn line(text: &'static str, values: &'static [Value]) -> Line {
@@ -49,6 +49,51 @@ pub(super) const OVERVIEW: Passage = Passage {
         line(
             "| The same, against a peer that also retries | {} |",
             &[FastestPeer(&["runner_tasks_backlog/apalis"])],
+        ),
+        line("", &[]),
+    ],
+};
+
+/// The results that other pages of the manual link to.
+pub(super) const FURTHER: Passage = Passage {
+    name: "further",
+    lines: &[
+        line("| Operation | Our time | Section |", &[]),
+        line("|---|---|---|", &[]),
+        line(
+            "| Grant and release a recurring key | {} in a `LeaseTable`, {} in `Leases` | Single calls |",
+            &[
+                Cell("calls_table_recurring/clock", Ours),
+                Cell("calls_leases_recurring/clock", Ours),
+            ],
+        ),
+        line(
+            "| A free key with a new holder per request | {}; {} with one holder | Keyed locks |",
+            &[Cell("keyed_traces_t1_each/best", Ours), Cell("keyed_traces_t1_shared/best", Ours)],
+        ),
+        line(
+            "| A heartbeat, with 3,000 leases held | {} | Renewals, expiries and actors |",
+            &[Cell("beats_3000/heaps", Ours)],
+        ),
+        line(
+            "| Probing 50,000 idle leases with a TTL of 1 s | {} of a core | Renewals, expiries and actors |",
+            &[Cell("busy/actors_50000", CpuPercent)],
+        ),
+        line(
+            "| A handover between threads, as in a convoy | {} | Other comparisons |",
+            &[Cell("handover/parking_lot_fair", Ours)],
+        ),
+        line(
+            "| A permit | {} for one of four, {} for the last of 1,000 | Other comparisons |",
+            &[Cell("permits_0_of_4/semaphore", Ours), Cell("permits_999_of_1000/semaphore", Ours)],
+        ),
+        line(
+            "| A table's median expiry lateness, with a TTL of 1 s | {}; {} with a retention of 100 ms | Expiry lateness |",
+            &[Cell("lapse_table_steady/p50", Ours), Cell("lapse_table_tenth_steady/p50", Ours)],
+        ),
+        line(
+            "| An async job in a backlog | {} | Job runner |",
+            &[Cell("runner_tasks_backlog/tokio", Ours)],
         ),
         line("", &[]),
     ],
@@ -131,7 +176,8 @@ pub(super) const SUMMARY: Passage = Passage {
         ),
         line("", &[]),
         line(
-            "Each is the time of one operation, on {}. There are 1,024 recurring keys, except in the second row.",
+            "Each is the time of one operation, on {}. There are 1,024 recurring keys, except in the second row. \
+             There the table uses huge pages, and the peers do not.",
             &[Machines],
         ),
         line("{}", &[Medians]),

@@ -92,12 +92,13 @@ impl Results {
         let Some(first) = commands.next() else {
             return "`cargo bench --bench ratios -- --publish` fills these tables.".into();
         };
-        let mut text = format!("Measured by {}.", first.heading);
+        let mut text = String::new();
         for command in commands {
             let which = self.describe_cells_of(command);
-            text += &format!("\nLater, {} measured {which}.", command.heading);
+            text += &format!("{which} are from {}.\n", command.heading);
         }
-        text
+        let which = if text.is_empty() { "The results" } else { "All others" };
+        text + &format!("{which} are from {}.", first.heading)
     }
 
     /// Returns words by which a reader can find the cells of a command.
@@ -105,9 +106,9 @@ impl Results {
         let is_own = |cell: &str| command.cells().any(|(own, _)| own == cell);
         let mut all = self.commands.iter().flat_map(Command::cells);
         if all.all(|(cell, _)| is_own(cell) == (self.runs(cell) > 1)) {
-            "the results that are marked as medians of several runs, and no others"
+            "The results of several runs"
         } else {
-            "the cells that `benches/ratios/results.txt` lists under that command"
+            "Some cells, which `benches/ratios/results.txt` lists,"
         }
     }
 
@@ -122,10 +123,16 @@ impl Results {
         self.fields_by_run(cell).len()
     }
 
-    /// Returns the fields of a cell, which are medians if it has several runs.
+    /// Returns the fields of a cell, [combined](median::of_runs) if it has several runs.
     fn fields(&self, cell: &str) -> Option<String> {
         let runs = self.fields_by_run(cell);
         (!runs.is_empty()).then(|| median::of_runs(cell, &runs))
+    }
+
+    /// Returns the span of a field over the runs of a cell, such as "2.0 ms to 24 ms".
+    pub(super) fn show_range(&self, cell: &str, field: Field) -> String {
+        let name = field.name().expect("the field has a name");
+        median::range(&self.fields_by_run(cell), name).map(|it| field.format(it)).join(" to ")
     }
 
     pub(crate) fn has(&self, cell: &str) -> bool {

@@ -396,7 +396,10 @@ const OTHERS: Table = Table {
         ("A handover between threads | a fair `parking_lot` unlock", "handover/parking_lot_fair"),
         ("A request among 512 threads, worst type | two threads", "large_pool_worst_512/two"),
         ("A writer in a convoy of 128 threads, CPU time | a `KeyedLock`", "convoy_write_t128/lock"),
-        ("The slowest grant while a table grows to a million keys | `dashmap`", "grow_max/dashmap"),
+        (
+            "The maximum time of a grant while a table grows to a million keys, in a run's median repetition | `dashmap`",
+            "grow_max/dashmap",
+        ),
         (
             "A new key, a million requests after a burst of 200,000 leases, of which 20 stay | a fresh `Leases`",
             "after_200000/fresh",
