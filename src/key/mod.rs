@@ -15,6 +15,7 @@ use core::hash::Hash;
 use core::mem::MaybeUninit;
 
 use self::sited::Sited;
+use crate::mem::discard::simulated::Words;
 use crate::sync::UnsafeCell;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_arc::Arc;
@@ -117,6 +118,19 @@ impl<K> KeyCell<K> {
         let bits = unsafe { self.with_integer(|integer| integer.load(Ordering::Acquire)) };
         // SAFETY: by the contract `K` is a 64-bit integer.
         unsafe { core::mem::transmute_copy::<u64, K>(&bits) }
+    }
+
+    /// Names the key's word if it can be peeked at. No thread reads any other key while its memory is discarded.
+    pub(crate) fn name_word<'a>(&'a self, words: &mut Words<'a>)
+    where
+        K: 'static,
+    {
+        if Self::can_peek() {
+            // Release: as the kernel is assumed to store its zeros.
+            let zero = |integer: &AtomicU64| integer.store(0, Ordering::Release);
+            // SAFETY: the key is an integer.
+            words.other(move || unsafe { self.with_integer(zero) });
+        }
     }
 
     /// Lends the key as an atomic.

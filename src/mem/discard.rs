@@ -12,7 +12,7 @@
 //!
 //! 1. All that other threads read there is atomic.
 //! 2. Any mixture of old words and zeros is inert: no thread acts on it.
-//! 3. No write succeeds there until the call has returned. The kernel might drop it.
+//! 3. No write that matters succeeds there until the call has returned. The kernel might drop it.
 //!
 //! Nothing relies on the zeros. So it is harmless if the call fails, as on locked memory, or keeps the contents, as on a
 //! shared mapping. A global allocator must not hand out a private mapping of a file that has other bytes than zeros, as
@@ -87,13 +87,16 @@ pub(crate) struct Items {
     /// It is not zero.
     pub(crate) item_bytes: usize,
     pub(crate) len: usize,
+    /// The unused bytes of the allocation behind the last item. They are discarded with that.
+    pub(crate) spare_bytes: usize,
 }
 
 impl Items {
     /// Describes a slice. To be discarded, all its bytes must be in atomics or cells, or be padding.
     #[inline]
     pub(crate) fn of<T>(slice: &[T]) -> Self {
-        Self { start: NonNull::from(slice).cast(), item_bytes: size_of::<T>(), len: slice.len() }
+        let start = NonNull::from(slice).cast();
+        Self { start, item_bytes: size_of::<T>(), len: slice.len(), spare_bytes: 0 }
     }
 
     /// Returns the whole OS pages within a run of items, as offsets from the start.
@@ -102,7 +105,8 @@ impl Items {
         assert!(run.start <= run.end && run.end <= self.len);
         let base = self.start.addr().get();
         let start = (base + run.start * self.item_bytes).next_multiple_of(os_page);
-        let end = (base + run.end * self.item_bytes) / os_page * os_page;
+        let spare = if run.end == self.len && !run.is_empty() { self.spare_bytes } else { 0 };
+        let end = (base + run.end * self.item_bytes + spare) / os_page * os_page;
         if start < end { start - base..end - base } else { 0..0 }
     }
 
@@ -144,7 +148,7 @@ impl Items {
     /// Returns whether the items fill a huge page.
     #[inline]
     pub(crate) fn is_large(self) -> bool {
-        self.len * self.item_bytes >= HUGE_PAGE
+        self.len * self.item_bytes + self.spare_bytes >= HUGE_PAGE
     }
 
     /// # Safety
@@ -166,7 +170,7 @@ mod tests {
     #[test]
     fn a_run_is_rounded_inwards_for_every_page_size() {
         let start = NonNull::new(core::ptr::without_provenance_mut((1 << 20) + 16)).unwrap();
-        let items = Items { start, item_bytes: 1_600, len: 200 };
+        let items = Items { start, item_bytes: 1_600, len: 200, spare_bytes: 0 };
         for os_page in [4 << 10, 16 << 10, 64 << 10] {
             for (first, end) in
                 (0..200).flat_map(|first| (first..=200).map(move |end| (first, end)))

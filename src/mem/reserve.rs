@@ -21,14 +21,14 @@ use core::ops::Range;
 
 use crate::mem::boxed::boxed_slice;
 use crate::mem::discard::simulated::NameWords;
-use crate::mem::discard::{Items, os_page};
+use crate::mem::discard::{HUGE_PAGE, Items, os_page};
 use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
 use crate::sync::once_box::OnceBox;
 
 /// The number of items in a word of the bitmap.
 const GROUP: usize = 32;
-/// The shrinker withholds about so many bytes at a time, or one word's items.
-const BATCH_BYTES: usize = 512 << 10;
+/// The shrinker withholds about so many bytes at a time, or one word's items. A smaller batch would split huge pages.
+const BATCH_BYTES: usize = HUGE_PAGE;
 
 /// A word of the bitmap: bit `n` of each field is for item `n` of the group.
 #[derive(Clone, Copy)]
@@ -108,6 +108,23 @@ impl Reserve {
     #[inline]
     pub(crate) fn take(&self, most: usize) -> Option<Taken> {
         self.0.get()?.take(most)
+    }
+
+    /// Returns `false` if [`take`](Self::take) would find nothing.
+    #[inline]
+    pub(crate) fn may_have_items(&self) -> bool {
+        // Relaxed: a hint.
+        self.0
+            .get()
+            .is_some_and(|it| (it.first.load(Ordering::Relaxed) as u32 as usize) < it.groups.len())
+    }
+
+    /// Returns whether an item that was parked since the last discard satisfies a condition.
+    #[inline]
+    pub(crate) fn any_pending(&self, condition: &dyn Fn(usize) -> bool) -> bool {
+        let Some(bitmap) = self.0.get() else { return false };
+        (0..bitmap.groups.len())
+            .any(|at| Taken { base: at * GROUP, bits: bitmap.group(at).pending() }.any(condition))
     }
 
     /// Adds an item that the shrinker owns. The allocation has `len` items.

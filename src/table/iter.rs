@@ -6,7 +6,9 @@ use crate::clock::Clock;
 use crate::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::table::engine::inspect::LeaseInfo;
+use crate::table::engine::shard::Shard;
 use crate::table::engine::state::Engine;
+use crate::table::store::cursor::Cursor;
 
 /// An iterator over the valid leases of a table. Returned by [`LeaseTable::iter`](super::LeaseTable::iter).
 ///
@@ -30,33 +32,25 @@ use crate::table::engine::state::Engine;
 #[must_use = "iterators are lazy"]
 pub struct Iter<K, S, C> {
     engine: Arc<Engine<K, S, C>>,
-    shard: usize,
-    /// The prefix of the next page in the shard; `None` after its last page.
-    prefix: Option<u64>,
+    cursor: Cursor,
     /// The leases of the last page that are not returned yet.
     found: std::vec::IntoIter<(K, LeaseInfo)>,
 }
 
 impl<K: Key, S: BuildHasher, C: Clock> Iter<K, S, C> {
     pub(crate) fn new(engine: Arc<Engine<K, S, C>>) -> Self {
-        Self { engine, shard: 0, prefix: Some(0), found: Vec::new().into_iter() }
+        Self { engine, cursor: Cursor::START, found: Vec::new().into_iter() }
     }
 
-    /// Goes on to the next page, or to the next shard. Returns `None` after the last one.
+    /// Goes on to the next page. Returns `None` after the last one.
     fn next_page(&mut self) -> Option<()> {
-        let shard = self.engine.shards.get(self.shard)?;
-        let Some(prefix) = self.prefix else {
-            self.shard += 1;
-            self.prefix = Some(0);
-            return Some(());
-        };
         let pinned = self.engine.pin();
-        let page = shard.directory.page(prefix, &pinned);
+        let (shard, page) = Shard::page_at(&self.engine.shards, self.cursor, &pinned)?;
         // SAFETY: the directory has just protected the page with this pin.
-        match unsafe { self.engine.page_leases(page, &pinned) } {
+        match unsafe { self.engine.page_leases(page, self.cursor) } {
             Some(found) => {
                 self.found = found.into_iter();
-                self.prefix = page.hash_range().after();
+                self.cursor.pass(page.hash_range());
             }
             // The page is being replaced: finish that, and go on with its successors.
             None => {
@@ -82,6 +76,6 @@ impl<K: Key, S: BuildHasher, C: Clock> Iterator for Iter<K, S, C> {
 
 impl<K, S, C> core::fmt::Debug for Iter<K, S, C> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.debug_struct("Iter").field("shard", &self.shard).finish_non_exhaustive()
+        f.debug_struct("Iter").field("shard", &self.cursor.shard).finish_non_exhaustive()
     }
 }

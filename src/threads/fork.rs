@@ -1,6 +1,7 @@
 //! Detects that the process was made by `fork`. A child process has a copy of all memory, but only the thread that
 //! forked.
 
+use core::marker::PhantomData;
 use core::time::Duration;
 
 #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
@@ -79,6 +80,68 @@ pub(crate) fn watch() {
             IS_WATCHED.store(true, Ordering::Relaxed);
         }
     }
+}
+
+/// Holds off forks, and other threads that do so, until it is dropped. So no child inherits the work half done.
+///
+/// The work is short, runs no code of the user, and makes no second guard. Only Linux and Android have this.
+pub(crate) struct NoFork(PhantomData<*const ()>);
+
+impl NoFork {
+    #[inline]
+    pub(crate) fn begin() -> Self {
+        gate::watch();
+        gate::lock();
+        Self(PhantomData)
+    }
+}
+
+impl Drop for NoFork {
+    #[inline]
+    fn drop(&mut self) {
+        gate::unlock();
+    }
+}
+
+/// A mutex that each fork takes too.
+#[cfg(all(
+    any(target_os = "linux", target_os = "android"),
+    not(any(miri, leasehold_loom, leasehold_shuttle))
+))]
+mod gate {
+    use crate::sync::std_atomic::{AtomicBool, Ordering};
+
+    /// Not `parking_lot`'s, whose unlocking may take a lock that a thread of the parent has.
+    static mut MUTEX: libc::pthread_mutex_t = libc::PTHREAD_MUTEX_INITIALIZER;
+
+    pub(super) fn watch() {
+        static IS_WATCHED: AtomicBool = AtomicBool::new(false);
+        // Relaxed: this only elects a thread, as a fork must not lock twice.
+        if !IS_WATCHED.swap(true, Ordering::Relaxed) {
+            // SAFETY: the thread that forks locks the mutex, and unlocks it in both processes.
+            let _ = unsafe { libc::pthread_atfork(Some(lock), Some(unlock), Some(unlock)) };
+        }
+    }
+
+    pub(super) extern "C" fn lock() {
+        // SAFETY: the mutex is initialised, and never moves.
+        unsafe { libc::pthread_mutex_lock(&raw mut MUTEX) };
+    }
+
+    pub(super) extern "C" fn unlock() {
+        // SAFETY: as in `lock`, which this thread has called.
+        unsafe { libc::pthread_mutex_unlock(&raw mut MUTEX) };
+    }
+}
+
+#[cfg(not(all(
+    any(target_os = "linux", target_os = "android"),
+    not(any(miri, leasehold_loom, leasehold_shuttle))
+)))]
+mod gate {
+    pub(super) fn watch() {}
+    pub(super) fn lock() {}
+    pub(super) fn unlock() {}
 }
 
 /// Remembers which process has begun a one-time initialisation. If a fork interrupts it, it never ends in the child.

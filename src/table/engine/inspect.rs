@@ -10,14 +10,14 @@ use crate::counters::stripes::Counter;
 use crate::error::NotHeld;
 use crate::id::{HolderId, Token};
 use crate::key::Key;
-use crate::sync::pin::Pinned;
 use crate::table::engine::hand_over::HandOverFrom;
 use crate::table::engine::state::Engine;
 use crate::table::events::ended::EndCause;
+use crate::table::store::cursor::Cursor;
 use crate::table::store::handle::GrantId;
 use crate::table::store::hash::Hash;
 use crate::table::store::page::Page;
-use crate::table::store::slot::{self, Slot};
+use crate::table::store::slot;
 use crate::table::store::slot_ref::SlotRef;
 use crate::table::store::word::{Cause, DEADLINE_MAX, RenewStep, State, TICK_MAX, Word};
 
@@ -270,15 +270,15 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         }
     }
 
-    /// Returns the valid leases of a page, or `None` if it is being replaced.
+    /// Returns the valid leases of the page at a cursor that the walk has not passed, or `None` if it is being replaced.
     ///
     /// # Safety
     ///
-    /// The page is of this table, and the pin protects it.
+    /// The page is of this table, and a pin protects it.
     pub(crate) unsafe fn page_leases(
         &self,
         page: &Page<K>,
-        _pinned: &Pinned,
+        cursor: Cursor,
     ) -> Option<Vec<(K, LeaseInfo)>> {
         let now = self.clock.now();
         let mut leases = Vec::new();
@@ -289,6 +289,10 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             }
             if let Some(info) = self.info(&SlotRef::new(page, index, word), now) {
                 // SAFETY: a leased slot is published, and the caller's pin protects its page.
+                if unsafe { self.has_passed(cursor, page, slot) } {
+                    continue;
+                }
+                // SAFETY: as above.
                 let key = unsafe { slot.clone_key() };
                 leases.push((key, info));
             }
@@ -296,13 +300,23 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         Some(leases)
     }
 
-    /// Counts the slots whose word, at its page's time, satisfies a condition.
+    /// Counts the published slots whose word, at its page's time, satisfies a condition.
     pub(crate) fn count(&self, which: impl Fn(Word, u64) -> bool) -> usize {
         let now = self.clock.now();
         let mut count = 0;
-        let _ = self.for_each_page(&mut |page, _| {
+        let _ = self.for_each_page(&mut |page, cursor| {
             let time = page.time(now);
-            count += page.slots().iter().map(Slot::word).filter(|word| which(*word, time)).count();
+            if !cursor.has_passed(page.hash_range().prefix) {
+                count += page.slots().iter().filter(|slot| which(slot.word(), time)).count();
+                return ControlFlow::Continue(());
+            }
+            for slot in page.slots() {
+                let word = slot.word();
+                // SAFETY: the slot is published, and the walk's pin protects its page.
+                let is_ahead =
+                    word.is_published() && !unsafe { self.has_passed(cursor, page, slot) };
+                count += usize::from(is_ahead && which(word, time));
+            }
             ControlFlow::Continue(())
         });
         count

@@ -71,7 +71,7 @@
 //!
 //! 1. [`report`]: the report of an end, made from the slot in which the lease is
 //! 2. [`shard`]: a shard, and the context of an operation
-//! 3. [`replace`]: replacing a page
+//! 3. [`replace`], [`merge`]: replacing a page; replacing two by one
 //! 4. [`insert`]: finding the slot of a key, and making one
 //! 5. [`state`], [`linked`]: the parts of a table, which all its handles share; peeks and pins
 //! 6. [`hand_over`]: ending a lease in favour of the next waiter
@@ -86,6 +86,7 @@
 //! 15. [`first_try`], [`permit_host`]: what only `Leases` need
 //! 16. [`by_key`], [`bound`]: renewing and releasing by key and token, and the leases of `Sessions`
 //! 17. [`stats`], [`waiters`]: the metrics, and who waits for what
+//! 18. [`shrink`]: giving memory back, and counting it
 
 pub(crate) mod acquire;
 pub(crate) mod bound;
@@ -100,6 +101,7 @@ pub(crate) mod hold;
 pub(crate) mod insert;
 pub(crate) mod inspect;
 pub(crate) mod linked;
+pub(crate) mod merge;
 pub(crate) mod new_key;
 pub(crate) mod permit_host;
 pub(crate) mod reacquire;
@@ -108,6 +110,7 @@ pub(crate) mod renew;
 pub(crate) mod replace;
 pub(crate) mod report;
 pub(crate) mod shard;
+pub(crate) mod shrink;
 pub(crate) mod state;
 pub(crate) mod stats;
 pub(crate) mod subscribe;

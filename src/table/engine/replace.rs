@@ -24,13 +24,14 @@ use crate::table::store::hash::Hash;
 use crate::table::store::hash_range::HashRange;
 use crate::table::store::memory::arena::{Blank, TickWindow};
 use crate::table::store::memory::grant_times;
-use crate::table::store::page::{CHURN_INSERTIONS_MAX, Page, SLOTS, SPARSE_KEYS_MAX, Successors};
+use crate::table::store::page::{CHURN_INSERTIONS_MAX, Page, SLOTS, SPARSE_KEYS_MAX};
 use crate::table::store::slot::Slot;
+use crate::table::store::successors::Successors;
 use crate::table::store::word::{DEADLINE_MAX, Word, past};
 
 /// A page that would keep more than this many slots is split.
 ///
-/// While keys come and go, the number in each page fluctuates, and pages never merge. So the limit is high: otherwise
+/// While keys come and go, the number in each page fluctuates, and only a shrinker merges pages. So the limit is high: otherwise
 /// chance would split every page sooner or later. The slots that it leaves free bound the copies per insertion.
 ///
 /// It is below [`CHURN_INSERTIONS_MAX`], so that a page of one-off keys evicts them instead of copying them all.
@@ -88,7 +89,7 @@ impl Contents {
 }
 
 /// The decision which slots of a page are copied to its successors.
-struct ReplacementPlan<K> {
+pub(super) struct ReplacementPlan<K> {
     /// One bit for each slot that is copied.
     keep: u64,
     /// The bits of `keep` whose keys are on probation.
@@ -96,20 +97,20 @@ struct ReplacementPlan<K> {
     /// The number of overdue sessions among them.
     overdue: u64,
     /// The number of slots with a key that are left behind, dead ones included: their resources are evicted.
-    evicted: u64,
+    pub(super) evicted: u64,
     /// The number of expired leases among them. The replacement ends them.
-    expired: u64,
+    pub(super) expired: u64,
     /// How many of those only reserved a key for a session. The metrics do not count them.
     reservations: u64,
     /// The reports of the expired leases.
     ended: Vec<EndEvent<K>>,
     /// The earliest and the latest deadline that are kept, in ticks of the clock.
-    deadlines: Option<(u64, u64)>,
+    pub(super) deadlines: Option<(u64, u64)>,
 }
 
 impl<K: Clone> ReplacementPlan<K> {
     /// Decides for each slot whether it is copied.
-    fn of<S>(page: &Page<K>, ctx: &Ctx<'_, K, S>, evict: Evict) -> Self {
+    pub(super) fn of<S>(page: &Page<K>, ctx: &Ctx<'_, K, S>, evict: Evict) -> Self {
         let mut plan = Self {
             keep: 0,
             on_probation: 0,
@@ -176,11 +177,11 @@ impl<K: Clone> ReplacementPlan<K> {
         }
     }
 
-    fn kept(&self) -> usize {
+    pub(super) fn kept(&self) -> usize {
         self.keep.count_ones() as usize
     }
 
-    fn keeps(&self, index: usize) -> bool {
+    pub(super) fn keeps(&self, index: usize) -> bool {
         self.keep >> index & 1 != 0
     }
 
@@ -188,14 +189,14 @@ impl<K: Clone> ReplacementPlan<K> {
         self.kept() > KEEP_MAX
     }
 
-    fn evict_on_probation(&mut self) {
+    pub(super) fn evict_on_probation(&mut self) {
         self.keep &= !self.on_probation;
         self.evicted += u64::from(self.on_probation.count_ones());
         self.expired += self.overdue;
     }
 
     /// Adds the reports of the expired leases that are left behind. The page must be frozen, so that they are final.
-    fn with_ends<S>(mut self, page: &Page<K>, ctx: &Ctx<'_, K, S>) -> Self {
+    pub(super) fn with_ends<S>(mut self, page: &Page<K>, ctx: &Ctx<'_, K, S>) -> Self {
         if self.expired > 0 && ctx.events.emits(EndCause::Expired) {
             self.ended.reserve_exact(self.expired as usize);
             for (index, word) in page.slots().iter().map(Slot::word).enumerate() {
@@ -238,17 +239,17 @@ fn sweeper_lag<K>(page: &Page<K>, now: u64) -> u64 {
 }
 
 /// The successors before they are published. Dropped, it gives the pages back.
-struct Draft<'a, K> {
-    low: Blank<'a, K>,
+pub(super) struct Draft<'a, K> {
+    pub(super) low: Blank<'a, K>,
     /// The page of the upper half of the hashes, if the old page is split.
-    high: Option<Blank<'a, K>>,
+    pub(super) high: Option<Blank<'a, K>>,
 }
 
 impl<K> Draft<'_, K> {
-    fn successors(&self) -> Successors<K> {
+    fn successors(&self) -> Successors {
         let low = core::ptr::from_ref(self.low.page());
         let high = self.high.as_ref().map_or(low, |high| core::ptr::from_ref(high.page()));
-        Successors { low, high }
+        Successors { low: low.cast(), high: high.cast() }
     }
 
     /// Keeps the pages, as they belong to the table now.
@@ -371,13 +372,30 @@ where
         evict: Evict,
     ) -> bool {
         // 2. Build the successors privately.
-        let mut plan = self.plan(page, ctx, evict).with_ends(page, ctx);
+        let plan = self.plan(page, ctx, evict).with_ends(page, ctx);
         let draft = self.build_draft(page, &plan, ctx);
-        // 3. Publish them. This exchange chooses which resources are left behind, so only its winner counts and
-        //    reports.
+        // 3. Publish them.
+        self.publish_draft(page, plan, draft, ctx)
+    }
+
+    /// Publishes the successors of a frozen page, and returns whether this thread won. That CAS chooses which resources
+    /// are left behind, so only its winner counts and reports.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(super) fn publish_draft<S>(
+        &self,
+        page: &Page<K>,
+        mut plan: ReplacementPlan<K>,
+        draft: Draft<'_, K>,
+        ctx: &Ctx<'_, K, S>,
+    ) -> bool {
+        // A split is counted first, so that a merge of its halves cannot be counted before it.
+        let is_split = draft.high.is_some();
+        if is_split {
+            self.add_page();
+        }
         let mut has_won = false;
         let mut publish = || {
-            has_won = page.publish_successors(Box::new(draft.successors())).is_ok();
+            has_won = page.publish_successors(draft.successors(), ctx.pinned);
             has_won
         };
         let mut must_wake = false;
@@ -386,10 +404,10 @@ where
             None => _ = publish(),
         }
         if !has_won {
+            if is_split {
+                self.remove_page();
+            }
             return false;
-        }
-        if draft.high.is_some() {
-            self.add_page();
         }
         draft.published();
         ctx.capacity.release(plan.evicted);
@@ -468,7 +486,7 @@ where
 }
 
 /// Fills a private page with copies from a frozen one.
-struct Copier<'a, K> {
+pub(super) struct Copier<'a, K> {
     old: &'a Page<K>,
     new: &'a Page<K>,
     /// The present time of each page.
@@ -480,7 +498,7 @@ struct Copier<'a, K> {
 }
 
 impl<'a, K: 'static> Copier<'a, K> {
-    fn new(old: &'a Page<K>, new: &'a Page<K>, now: u64) -> Self {
+    pub(super) fn new(old: &'a Page<K>, new: &'a Page<K>, now: u64) -> Self {
         Self {
             old,
             new,
@@ -491,13 +509,19 @@ impl<'a, K: 'static> Copier<'a, K> {
         }
     }
 
+    /// Continues with another frozen page.
+    pub(super) fn turn_to(&mut self, old: &'a Page<K>, now: u64) {
+        self.old = old;
+        self.old_time = old.time(now);
+    }
+
     /// Copies a slot: the same identity, stamp and state, and a tick of the new page for the same moment of the clock.
     ///
     /// # Safety
     ///
     /// Both pages are of the table of `ctx`, and the new one is private to the caller.
     #[inline]
-    unsafe fn copy<S>(&mut self, index: usize, key: K, ctx: &Ctx<'_, K, S>) {
+    pub(super) unsafe fn copy<S>(&mut self, index: usize, key: K, ctx: &Ctx<'_, K, S>) {
         let Self { old, new, old_time, new_time, .. } = *self;
         let from = old.slot(index);
         let word = from.word();
@@ -537,7 +561,7 @@ impl<'a, K: 'static> Copier<'a, K> {
     }
 
     /// Completes the header of the new page.
-    fn finish(self) {
+    pub(super) fn finish(self) {
         self.new.due.lower_quietly(self.due);
         self.new.count_copies(self.copies);
     }

@@ -14,6 +14,7 @@ use crate::table::events::ended::{EndCause, EndEvent};
 use crate::table::events::hub::Hub;
 use crate::table::store::admission::Admission;
 use crate::table::store::capacity::Capacity;
+use crate::table::store::cursor::Cursor;
 use crate::table::store::directory::shortcut::Shortcut;
 use crate::table::store::directory::{DEPTH_MAX, Directory};
 use crate::table::store::due_pages::DuePages;
@@ -200,10 +201,16 @@ impl<K> Shard<K> {
         }
     }
 
-    /// Counts the page that a split has added.
+    /// Counts the page that a split is about to add.
     pub(crate) fn add_page(&self) {
         // Relaxed: the number only limits growth.
         self.pages.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Counts a merge, or a split that has lost.
+    pub(crate) fn remove_page(&self) {
+        // Relaxed: the split that this undoes was counted before its successors were published.
+        self.pages.fetch_sub(1, Ordering::Relaxed);
     }
 
     /// Returns the number of pages in use.
@@ -253,6 +260,16 @@ impl<K> Shard<K> {
     pub(crate) fn set_incarnations(&self, last: u64) {
         // Relaxed: the test has only one thread.
         self.counters.incarnations.store(last, Ordering::Relaxed);
+    }
+
+    /// Returns the shard and the page at a cursor, or `None` after the last page.
+    pub(crate) fn page_at<'s, 'g>(
+        shards: &'s [CachePadded<Self>],
+        cursor: Cursor,
+        pinned: &'g Pinned,
+    ) -> Option<(&'s Self, &'g Page<K>)> {
+        let shard = shards.get(cursor.shard)?;
+        Some((shard, shard.directory.page(cursor.prefix, pinned)))
     }
 
     /// Returns the page of a hash. It may have been replaced: then what is found in it is frozen.

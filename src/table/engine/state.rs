@@ -16,6 +16,7 @@ use crate::id::TableId;
 use crate::key::Key;
 use crate::sync::pin::Pinned;
 use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::std_atomic::AtomicUsize;
 use crate::sync::std_once::OnceLock;
 use crate::sync::wake::wake_all;
 use crate::sync::{Lock, Mutex};
@@ -24,11 +25,14 @@ use crate::table::events::hub::Hub;
 use crate::table::expiry::sweep_state::SweepState;
 use crate::table::store::admission::Admission;
 use crate::table::store::capacity::Capacity;
+use crate::table::store::cursor::Cursor;
 use crate::table::store::directory::shortcut::Shortcut;
 use crate::table::store::due_pages::DuePages;
 use crate::table::store::hash::{Hash, Seeded};
 use crate::table::store::memory::arena::TableArena;
 use crate::table::store::page::{Page, prefetch_home};
+use crate::table::store::slot::Slot;
+use crate::threads::sole::SoleFlag;
 use crate::timers::TimeDriver;
 
 /// A table without its public face. [`LeaseTable`](crate::table::LeaseTable) and [`Leases`](crate::Leases) have shares
@@ -48,6 +52,10 @@ pub(crate) struct Engine<K, S, C> {
     pub(crate) due_pages: Arc<DuePages<K>>,
     /// The state of the sweeper. A thread takes it out while it sweeps, so that nothing runs under the lock.
     pub(crate) sweep_state: Mutex<Option<Box<SweepState<K>>>>,
+    /// The memory of the sweeper's schedule after the last sweep.
+    pub(crate) schedule_bytes: AtomicUsize,
+    /// Lets one thread at a time [shrink](super::shrink) the table.
+    pub(crate) shrinking: SoleFlag,
     pub(crate) time: TimeDriver,
     pub(crate) id: TableId,
     /// A renewal for a term of 1 to `renewal_gate` ticks needs no further check.
@@ -61,7 +69,7 @@ pub(crate) struct Engine<K, S, C> {
     pub(crate) on_close: OnceLock<Waker>,
 }
 
-type VisitPage<'a, K> = dyn FnMut(&Page<K>, &Pinned) -> ControlFlow<()> + 'a;
+type VisitPage<'a, K> = dyn FnMut(&Page<K>, Cursor) -> ControlFlow<()> + 'a;
 
 impl<K, S, C> Engine<K, S, C> {
     /// Returns the shard of a hash.
@@ -134,18 +142,17 @@ impl<K, S, C> Engine<K, S, C> {
     }
 
     /// Visits every page under a pin of its own, until `visit` breaks. A page that is replaced meanwhile may come in
-    /// its old or in its new form.
+    /// its old or in its new form, and may have keys that the walk [has passed](Self::has_passed).
     pub(crate) fn for_each_page(&self, visit: &mut VisitPage<'_, K>) -> ControlFlow<()> {
-        for shard in &self.shards {
-            let mut next = Some(0);
-            while let Some(prefix) = next {
-                let pinned = self.pin();
-                let page = shard.directory.page(prefix, &pinned);
-                next = page.hash_range().after();
-                visit(page, &pinned)?;
-            }
+        let mut cursor = Cursor::START;
+        loop {
+            let pinned = self.pin();
+            let Some((_, page)) = Shard::page_at(&self.shards, cursor, &pinned) else {
+                return ControlFlow::Continue(());
+            };
+            visit(page, cursor)?;
+            cursor.pass(page.hash_range());
         }
-        ControlFlow::Continue(())
     }
 
     /// Makes the context of an operation that has read the clock and is pinned.
@@ -159,6 +166,20 @@ impl<K, S, C> Engine<K, S, C> {
 }
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
+    /// Returns whether a walk has passed the key in a slot of the page at its cursor. That hashes the key only if the page
+    /// begins before the cursor, as after a merge.
+    ///
+    /// # Safety
+    ///
+    /// The caller has found the slot published, under a pin that it still has.
+    pub(crate) unsafe fn has_passed(&self, cursor: Cursor, page: &Page<K>, slot: &Slot<K>) -> bool {
+        cursor.has_passed(page.hash_range().prefix) && {
+            // SAFETY: by the contract.
+            let hash = unsafe { slot.with_key(|key| Hash::of(&self.hasher, key)) };
+            cursor.has_passed(hash.below_shard(self.limits.shard_bits))
+        }
+    }
+
     /// Returns a term in ticks. Fails if it is out of range, or the table is closed.
     #[inline]
     pub(crate) fn term_ticks(&self, term: Duration) -> Result<u64, TryAcquireError> {

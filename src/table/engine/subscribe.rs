@@ -5,8 +5,10 @@ use core::hash::BuildHasher;
 use crate::clock::Clock;
 use crate::key::Key;
 use crate::sync::std_arc::Arc;
+use crate::table::engine::shard::Shard;
 use crate::table::engine::state::Engine;
 use crate::table::events::subscription::{SubscribeError, Subscription};
+use crate::table::store::cursor::Cursor;
 use crate::table::store::page::Page;
 
 impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
@@ -30,18 +32,15 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Sets the waited bit of every lease, so that its release takes the slow path, which reports it.
     fn slow_down_releases(&self) {
-        for shard in &self.shards {
-            let mut next = Some(0);
-            while let Some(prefix) = next {
-                let pinned = self.pin();
-                let page = shard.directory.page(prefix, &pinned);
-                if set_waited(page) {
-                    next = page.hash_range().after();
-                } else {
-                    // The page is being replaced: finish that, and go on with its successor.
-                    let ctx = self.ctx(self.clock.now(), &pinned);
-                    shard.replace_page(page, &ctx);
-                }
+        let mut cursor = Cursor::START;
+        loop {
+            let pinned = self.pin();
+            let Some((shard, page)) = Shard::page_at(&self.shards, cursor, &pinned) else { return };
+            if set_waited(page) {
+                cursor.pass(page.hash_range());
+            } else {
+                // The page is being replaced: finish that, and go on with its successor.
+                shard.replace_page(page, &self.ctx(self.clock.now(), &pinned));
             }
         }
     }

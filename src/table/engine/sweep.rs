@@ -25,8 +25,9 @@ use crate::key::Key;
 use crate::mem::prefetch::prefetch;
 use crate::sync::hazard::sticky::Idle;
 use crate::sync::panics::catch;
+use crate::sync::std_atomic::Ordering;
 use crate::table::engine::replace::Evict;
-use crate::table::engine::shard::Ctx;
+use crate::table::engine::shard::{Ctx, Shard};
 use crate::table::engine::state::Engine;
 use crate::table::engine::visit::{PageFindings, Visit, prefetch_value};
 use crate::table::events::ended::EndEvent;
@@ -107,6 +108,9 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         if !swept.more {
             state.progress.set_busy_since(None);
         }
+        // Relaxed: only a metric and a shrinker's choice depend on it.
+        self.schedule_bytes
+            .store(state.schedules.as_ref().map_or(0, Schedule::bytes), Ordering::Relaxed);
         Ok(swept)
     }
 
@@ -186,22 +190,21 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     ///
     /// As nothing is granted any more, each look goes on where the last one has found a lease.
     fn try_end_subscriptions(&self, state: &mut SweepState<K>, mut pages: usize) -> Closing {
-        let SweepState { over_before: (number, prefix), reporting, .. } = state;
-        while let Some(shard) = self.shards.get(*number) {
+        let SweepState { over_before, reporting, .. } = state;
+        loop {
+            let pinned = self.pin();
+            let Some((_, page)) = Shard::page_at(&self.shards, *over_before, &pinned) else {
+                break;
+            };
             if pages == 0 {
                 return Closing::OutOfBudget;
             }
             pages -= 1;
             count_step();
-            let pinned = self.pin();
-            let page = shard.directory.page(*prefix, &pinned);
             if page.slots().iter().any(|slot| slot.word_for_visit().is_leased()) {
                 return Closing::Pending;
             }
-            match page.hash_range().after() {
-                Some(next) => *prefix = next,
-                None => (*number, *prefix) = (*number + 1, 0),
-            }
+            over_before.pass(page.hash_range());
         }
         // Other threads may have yet to report what they have ended. Each protects the lease's page until then, so
         // wait for the protections that the first scan finds. An idle hazard pointer may never change.
@@ -412,22 +415,19 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         loop {
             let page = self.page_at(schedule.range, ctx);
             let found = page.hash_range();
-            if found.depth < schedule.range.depth {
-                // The schedule is that of one half of this page.
-                if !page.insertion().is_frozen() {
-                    // But the page was not split. The half was a draft, in memory that was still on the stack of due
-                    // pages, and another thread published a whole page first. That one has a schedule of its own.
-                    return;
-                }
-                // The page was split, and the directory does not lead to the halves yet. Finish the replacement, and
-                // look again.
-                shard.replace_page(page, ctx);
-                continue;
-            }
             if found != schedule.range {
-                // The page of this range was split. Opening its parts puts them on the stack of due pages, so each of
-                // them gets a schedule, and this one ends.
-                return self.finish_split(schedule.range, ctx);
+                if page.insertion().is_frozen() {
+                    // The directory may not lead to the page of this range yet, which is a half of this page or was merged
+                    // from it. Finish the replacement, and look again.
+                    shard.replace_page(page, ctx);
+                    continue;
+                }
+                // The range was merged or split, or was that of a draft that lost. Opening a page puts it on the stack of
+                // due pages, so those that have its keys get their own schedules, and this one ends.
+                if found.depth > schedule.range.depth {
+                    self.finish_split(schedule.range, ctx);
+                }
+                return;
             }
             match self.visit(page, findings, ctx).scan(&mut schedule.tracks_expirations) {
                 // The page has no resources.
@@ -452,9 +452,16 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     fn finish_split(&self, range: HashRange, ctx: &Ctx<'_, K, S>) {
         let (_, upper) = range.halves();
         // Only an unfinished split is worth moving entries for: the range may have thousands of pages by now.
-        if self.page_at(upper, ctx).hash_range().depth < upper.depth {
-            self.shards[range.shard].directory.advance(range, &self.due_pages, ctx.pinned);
-        }
+        let page = self.page_at(upper, ctx);
+        let unfinished = if page.hash_range().depth < upper.depth {
+            range
+        } else if page.insertion().is_frozen() {
+            // The page that was split may have been merged from this one.
+            page.hash_range()
+        } else {
+            return;
+        };
+        self.shards[range.shard].directory.advance(unfinished, &self.due_pages, ctx.pinned);
     }
 
     /// Passes reports of ends that other threads brought about to the listener.

@@ -14,6 +14,7 @@ use crate::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::table::engine::state::Engine;
 use crate::table::expiry::sweep_state::SweepState;
+use crate::threads::fork::NoFork;
 use crate::threads::shared_thread::Job;
 use crate::timers::{TimeDriver, Timebase};
 
@@ -89,12 +90,15 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
     /// The scan of the index runs again too.
     #[cold]
     fn replace_lost_sweep(&self) {
+        // A shrinker of this process borrows the state only under this guard.
+        let no_fork = NoFork::begin();
         let mut state = self.sweep_state.lock();
         if state.is_some() {
             return;
         }
         *state = Some(Box::new(SweepState::new()));
         drop(state);
+        drop(no_fork);
         let now = self.clock.now();
         self.time.timers.standing_by(now);
         let _ = self.for_each_page(&mut |page, _| {

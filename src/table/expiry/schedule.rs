@@ -135,6 +135,11 @@ impl PageSchedule {
 /// The number of schedules that are kept in order without a wheel.
 const FEW: usize = 8;
 
+/// An entry of [`Positions`], with its share of the control bytes and of the empty buckets.
+const BYTES_PER_POSITION: usize = 20;
+/// More than the part of a wheel that does not grow with its entries: its buckets, and their partly filled chunks.
+const WHEEL_BYTES_MAX: usize = 64 << 10;
+
 /// The next visits of a table with few pages, in order. Such a table needs no wheel.
 struct FewVisits {
     now: u64,
@@ -353,6 +358,42 @@ impl Schedule {
                 self.file(index as u32, now);
             }
         }
+    }
+
+    /// Returns the heap memory in use, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.schedules.capacity() * size_of::<PageSchedule>()
+            + self.by_range.capacity() * BYTES_PER_POSITION
+            + self.wheel.as_ref().map_or(0, Wheel::bytes)
+    }
+
+    /// Returns more than the memory that a [compacted](Self::compacted) schedule of so many pages takes.
+    #[inline]
+    pub(crate) fn bytes_max(pages: usize) -> usize {
+        let fixed = if cfg!(leasehold_loom) { 0 } else { WHEEL_BYTES_MAX };
+        fixed + pages * (size_of::<PageSchedule>() + 2 * BYTES_PER_POSITION) * 3 / 2
+    }
+
+    /// Returns a copy without spare memory, of the ranges that `is_needed` accepts. No visit is under way.
+    #[inline]
+    pub(crate) fn compacted(&self, is_needed: &dyn Fn(HashRange) -> bool) -> Self {
+        let mut needed = Vec::new();
+        for (_, schedule) in &self.schedules {
+            if is_needed(schedule.range) {
+                needed.push(schedule);
+            }
+        }
+        // As in `schedule_overdue`.
+        sort_by_rank(&mut needed, |schedule| schedule.next());
+        let mut copy = Self::starting_at(self.started_at);
+        copy.few.now = self.wheel.as_ref().map_or(self.few.now, Wheel::now);
+        copy.schedules.reserve_exact(needed.len());
+        for schedule in needed {
+            let index = copy.index_of(schedule.range);
+            *copy.get(index) = PageSchedule { filed: None, ..*schedule };
+            copy.reschedule(index);
+        }
+        copy
     }
 
     /// Returns the tick at which the next page is due.

@@ -4,6 +4,7 @@ use crate::sync::hazard::Protected;
 use crate::table::events::backpressure::Progress;
 use crate::table::events::ended::EndEvent;
 use crate::table::expiry::schedule::Schedule;
+use crate::table::store::cursor::Cursor;
 use crate::table::store::due_pages::TakenDuePages;
 
 /// The state of the sweeper. The thread that sweeps has it alone.
@@ -15,8 +16,8 @@ pub(crate) struct SweepState<K> {
     /// The leases that this sweep has ended and not yet reported.
     pub(crate) ended: Vec<EndEvent<K>>,
     pub(crate) progress: Progress,
-    /// When the table is closed: the shard and the prefix of the first hash that may still have a lease.
-    pub(crate) over_before: (usize, u64),
+    /// When the table is closed: the first hash that may still have a lease.
+    pub(crate) over_before: Cursor,
     /// The pins that may still report an end; `None` until the last lease has ended.
     pub(crate) reporting: Option<Protected>,
 }
@@ -28,7 +29,7 @@ impl<K> SweepState<K> {
             unscheduled: TakenDuePages::NONE,
             ended: Vec::new(),
             progress: Progress::default(),
-            over_before: (0, 0),
+            over_before: Cursor::START,
             reporting: None,
         }
     }

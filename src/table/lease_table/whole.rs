@@ -38,7 +38,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
 
     /// Returns the number of valid leases.
     ///
-    /// This scans every slot of the table. While a page is being replaced, its leases may count twice.
+    /// This scans every slot of the table. A lease that begins or ends meanwhile may be missed.
     ///
     /// # Example
     ///
@@ -97,8 +97,10 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
         self.engine.count(|word, _| word.is_published() && !word.is_dead())
     }
 
-    /// Returns how much memory the table takes, in bytes: pages, directories, queues and counters. Memory that the keys
-    /// own does not count, and neither do the sweeper's schedules.
+    /// Returns how much memory the table takes, in bytes: pages, directories, queues, counters and the sweeper's schedule.
+    ///
+    /// Memory that the keys own does not count, nor does what [`shrink_to_fit`](Self::shrink_to_fit) has given back. The
+    /// call scans no slots, so it suits a gauge.
     ///
     /// # Example
     ///
@@ -109,16 +111,42 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// ```
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        let of_shard = |shard: &crate::table::engine::shard::Shard<K>| {
-            shard.directory.bytes() + shard.queues.bytes() + size_of_val(shard)
-        };
-        let shards: usize = self.engine.shards.iter().map(|shard| of_shard(shard)).sum();
-        let pages = self.engine.arena.0.bytes() as usize;
-        let rest = size_of_val(&*self.engine)
-            + size_of_val(&*self.engine.arena.0)
-            + self.engine.stripes.bytes()
-            + self.engine.admission.bytes();
-        pages + self.engine.shortcut.bytes() + shards + rest
+        self.engine.shrinker().memory_bytes()
+    }
+
+    /// Gives unused memory back to the OS, such as that of a burst of keys. Nothing calls this automatically.
+    ///
+    /// It evicts idle resources whose [retention](crate::table::Builder::retention) has passed. With the default retention, it
+    /// also evicts keys that were acquired and released only once. It then merges sparse pages. Their memory goes back on
+    /// Linux and Android. On other systems the table keeps it for later bursts. The pages of its
+    /// [`capacity`](crate::table::Builder::capacity) always stay.
+    ///
+    /// Leases, tokens, waiters and events are not affected, and other threads can use the table meanwhile. The call takes
+    /// about as long as the burst did, so keep it off an async executor. With nothing to give back, it only scans the pages.
+    /// If another call is shrinking the table, this one waits up to a second for its turn, and otherwise does nothing.
+    ///
+    /// # Panics
+    ///
+    /// If the clock panics, or a key when it is cloned or dropped. The table stays usable, and a later call continues.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::table::{HolderId, LeaseTable};
+    /// use std::time::Duration;
+    ///
+    /// let table: LeaseTable<u64> = LeaseTable::new();
+    /// let (me, term) = (HolderId::mint(), Duration::from_secs(60));
+    /// let mut burst: Vec<_> = (0..20_000).map(|key| table.try_acquire(&key, me, term)).collect();
+    /// let survivor = burst.pop().unwrap()?;
+    /// drop(burst);
+    /// table.shrink_to_fit();
+    /// assert_eq!(table.resource_count(), 1);
+    /// assert!(survivor.check().is_ok());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn shrink_to_fit(&self) {
+        self.engine.shrinker().shrink_to_fit();
     }
 
     /// Returns the table's metrics.
@@ -196,7 +224,8 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     ///
     /// # Errors
     ///
-    /// [`Sweeping`] if another thread is sweeping the table, or if the listener calls this.
+    /// [`Sweeping`] if another thread is sweeping the table, or if the listener calls this. A concurrent
+    /// [`shrink_to_fit`](Self::shrink_to_fit) counts as a sweep while it trims the schedule.
     ///
     /// # Example
     ///

@@ -82,6 +82,12 @@ impl Admission {
         }
     }
 
+    /// Returns whether the retention is explicit, so that no key is on probation.
+    #[inline]
+    pub(crate) fn is_unconditional(&self) -> bool {
+        self.free_pages == u64::MAX
+    }
+
     /// Returns whether a shard with this many pages may split one to retain keys that are on probation.
     pub(crate) fn would_admit(&self, pages: u64) -> bool {
         pages < self.free_pages || self.history.get().is_some() && !self.is_evicting()

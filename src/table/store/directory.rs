@@ -180,6 +180,11 @@ impl<K> Directory<K> {
         is_linked.then(|| unsafe { &*guess })
     }
 
+    /// Returns the number of bits that choose an entry.
+    pub(crate) fn depth(&self) -> u32 {
+        self.array().depth()
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         // Each older array has half the size of the next one, so all together take as much as the newest.
         self.array().bytes() * 2
@@ -257,6 +262,7 @@ impl<K> Directory<K> {
                 let high = prefix & page.hash_range().half_bit() != 0;
                 if high { successors.high } else { successors.low }
             };
+            let next = next.cast::<Page<K>>();
             let Some(successor) = protect(next) else { continue };
             successor.open(due_pages);
             // Release: hands over the successor's contents, which this thread acquired in `successors`. Relaxed on

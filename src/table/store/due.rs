@@ -22,6 +22,7 @@
 //! All four are sequentially consistent. So either the visit finds the granted lease, or the grant finds the raised
 //! tick, lowers it, and puts the page on the stack.
 
+use crate::mem::discard::simulated::Words;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::seq_cst;
 
@@ -92,6 +93,18 @@ impl DueTick {
         // SeqCst: a grant that this visit does not find among the words finds the raised tick; see `is_after`.
         self.0.fetch_or(pack(NEVER), Ordering::SeqCst);
         seq_cst();
+    }
+
+    /// Returns whether the page is listed. If not, the sweeper is done with its link.
+    #[inline]
+    pub(crate) fn is_listed(&self) -> bool {
+        // Acquire: pairs with `clear_listed`, so that the link is zeroed only after it was read.
+        self.0.load(Ordering::Acquire) & LISTED != 0
+    }
+
+    #[inline]
+    pub(crate) fn name_word<'a>(&'a self, words: &mut Words<'a>) {
+        words.atomic(&self.0);
     }
 
     /// Marks the page as listed. Returns whether it was not: then the caller puts it on the stack.

@@ -60,6 +60,16 @@ impl<K> DuePages<K> {
         }
     }
 
+    /// Puts a page back that the caller has taken off the stack, and that is due at a tick of the clock.
+    pub(crate) fn put_back(&self, page: &Page<K>, tick: u64) {
+        if page.due.set_listed() {
+            self.push(page);
+        }
+        // A grant that found the page listed before the push has relied on this thread, as in `add`.
+        let lowered = clock_tick_from(page.clock_tick(0), page.due.tick(), tick);
+        self.announce(tick.min(lowered));
+    }
+
     /// Makes known that a listed page is due at a tick of the clock.
     fn announce(&self, tick: u64) {
         if let Some(horizon) = &self.horizon {

@@ -21,6 +21,7 @@ use core::borrow::Borrow;
 use core::ptr;
 
 use crate::counters::stripes::{Peek, Stripes};
+use crate::mem::discard::simulated::Words;
 use crate::mem::prefetch::prefetch;
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use crate::sync::pin::Pinned;
@@ -29,6 +30,7 @@ use crate::table::store::hash::Hash;
 use crate::table::store::hash_range::HashRange;
 use crate::table::store::insertion::InsertionWord;
 use crate::table::store::slot::Slot;
+use crate::table::store::successors::{Succession, Successors};
 use crate::table::store::word::{DEADLINE_MAX, TAG_MASK, TICK_SLACK, Word, identity_incarnation};
 
 /// The number of slots in a page. With `u64` keys, a page takes 25 cache lines. That is an odd number, so that the
@@ -98,7 +100,7 @@ pub(crate) struct Page<K> {
     top: AtomicU64,
     /// The pages that replaced this one; null until then. While this page is in the arena's stack of pages that can
     /// begin another life, the next page in that stack.
-    successor: AtomicPtr<Successors<K>>,
+    successor: AtomicPtr<Succession>,
     /// The hashes whose keys belong in this page: [`HashRange::bits`].
     hash_range: AtomicU64,
     /// When the sweeper must next look at this page.
@@ -106,12 +108,6 @@ pub(crate) struct Page<K> {
     /// The next page in the stack of pages that the sweeper must schedule; see [`due_pages`](crate::table::store::due_pages).
     pub(crate) next_due: AtomicPtr<Page<K>>,
     slots: [Slot<K>; SLOTS],
-}
-
-/// The pages that replace a page: twice the same one, or one for each half of the hashes.
-pub(crate) struct Successors<K> {
-    pub(crate) low: *const Page<K>,
-    pub(crate) high: *const Page<K>,
 }
 
 /// The result of a search that did not find its key, for the insertion that follows.
@@ -349,6 +345,22 @@ impl<K> Page<K> {
     pub(crate) fn restart(&self) {
         // Relaxed: the page is private.
         self.top.store(0, Ordering::Relaxed);
+    }
+
+    /// Names the words that other threads may read while the page's memory is discarded.
+    pub(crate) fn name_words<'a>(&'a self, words: &mut Words<'a>)
+    where
+        K: 'static,
+    {
+        for word in [&self.floor, &self.hash_range, &self.insert, &self.base, &self.top] {
+            words.atomic(word);
+        }
+        self.due.name_word(words);
+        words.pointer(&self.successor);
+        words.pointer(&self.next_due);
+        for slot in &self.slots {
+            slot.name_words(words);
+        }
     }
 
     pub(crate) fn hash_range(&self) -> HashRange {
@@ -637,7 +649,9 @@ impl<K> Page<K> {
         // Relaxed: ordered by the load of the floor before it, and by the caller's CAS after it.
         let range = self.hash_range.load(Ordering::Relaxed);
         let has_hash = HashRange::packed_contains(range, hash.below_shard(shard_bits), shard_bits);
-        if floor & DRAFT != 0 || !seen.is_ready() || !has_hash {
+        // A discarded page may look open, and as if it had the range of a whole shard. But no life has the floor 0.
+        let is_open = floor.wrapping_sub(1) < DRAFT - 1;
+        if !is_open || !seen.is_ready() || !has_hash {
             return None;
         }
         for (index, slot) in self.probe(hash) {
@@ -736,26 +750,40 @@ impl<K> Page<K> {
     }
 
     /// Returns the pages that replaced this one, if there are any yet.
-    pub(crate) fn successors(&self, _pinned: &Pinned) -> Option<&Successors<K>> {
-        // Acquire: pairs with the Release in `publish_successors`, so that this thread sees the successors' contents.
-        let successors = self.successor.load(Ordering::Acquire);
-        // SAFETY: the list is freed only when the page is retired and unprotected, so not under the caller's pin.
-        unsafe { successors.as_ref() }
+    pub(crate) fn successors(&self, pinned: &Pinned) -> Option<Successors> {
+        self.succession(pinned)?.successors()
     }
 
-    /// Publishes the successors. If another thread was first, returns them. This is step 3 of a replacement.
-    pub(crate) fn publish_successors(
-        &self,
-        successors: Box<Successors<K>>,
-    ) -> Result<(), Box<Successors<K>>> {
-        let raw = Box::into_raw(successors);
+    fn succession(&self, _pinned: &Pinned) -> Option<&Succession> {
+        // Acquire: pairs with the Release in `try_store`, so that this thread sees the successors' contents.
+        let succession = self.successor.load(Ordering::Acquire);
+        // SAFETY: it is freed only when the page is retired and unprotected, so not under the caller's pin.
+        unsafe { succession.as_ref() }
+    }
+
+    /// Publishes the successors, and aborts a merge for that. Returns `false` if another thread was first. This is step 3
+    /// of a replacement.
+    pub(crate) fn publish_successors(&self, successors: Successors, pinned: &Pinned) -> bool {
+        self.try_store(Succession::decided(successors))
+            || self.succession(pinned).is_some_and(|first| first.overrule(successors))
+    }
+
+    /// Stores the successors of a frozen page, or a proposal of them. Returns `false` if another thread was first.
+    pub(crate) fn try_store(&self, succession: Succession) -> bool {
+        let raw = Box::into_raw(Box::new(succession));
         // Release: hands over the successors' contents, and the frozen words from which they were copied. Relaxed on
         // failure: the winner's successors are loaded when they are needed.
-        self.successor
-            .compare_exchange(ptr::null_mut(), raw, Ordering::Release, Ordering::Relaxed)
-            .map(drop)
+        let stored = self.successor.compare_exchange(
+            ptr::null_mut(),
+            raw,
+            Ordering::Release,
+            Ordering::Relaxed,
+        );
+        if stored.is_err() {
             // SAFETY: `raw` comes from `Box::into_raw`, and was not published.
-            .map_err(|_| unsafe { Box::from_raw(raw) })
+            drop(unsafe { Box::from_raw(raw) });
+        }
+        stored.is_ok()
     }
 
     /// Frees the list of successors at the end of the page's life. From then on the field is the link of the arena's
@@ -765,10 +793,10 @@ impl<K> Page<K> {
     ///
     /// No thread has protected the page since it was reachable, and it is not in the stack.
     pub(crate) unsafe fn drop_successors(&self) {
-        // Acquire: pairs with the Release in `publish_successors`, whose caller is done with the list.
+        // Acquire: pairs with the Release in `try_store`, whose caller is done with the list.
         let raw = self.successor.swap(ptr::null_mut(), Ordering::Acquire);
         if !raw.is_null() {
-            // SAFETY: it comes from `Box::into_raw` in `publish_successors`, and by the contract no thread uses it.
+            // SAFETY: it comes from `Box::into_raw` in `try_store`, and by the contract no thread uses it.
             drop(unsafe { Box::from_raw(raw) });
         }
     }

@@ -11,6 +11,7 @@ use core::borrow::Borrow;
 
 use crate::id::{HolderId, Token};
 use crate::key::KeyCell;
+use crate::mem::discard::simulated::Words;
 use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
 use crate::table::store::cloning::cloning;
 use crate::table::store::word::{self, Cause, State, Word};
@@ -367,6 +368,17 @@ impl<K> Slot<K> {
             Word::new(seen.tick(), seen.stamp(), State::Free).frozen().bits(),
             Ordering::Relaxed,
         );
+    }
+
+    /// Names the words that other threads may read while the slot's memory is discarded.
+    pub(crate) fn name_words<'a>(&'a self, words: &mut Words<'a>)
+    where
+        K: 'static,
+    {
+        for word in [&self.word, &self.identity, &self.holder] {
+            words.atomic(word);
+        }
+        self.key.name_word(words);
     }
 
     /// Returns what of a frozen slot goes on in another page, where the word's tick is `tick`.

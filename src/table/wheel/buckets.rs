@@ -71,6 +71,8 @@ pub(super) struct Buckets {
 }
 
 impl Buckets {
+    pub(super) const BYTES: usize = size_of::<[Bucket; WIDTH * LEVELS]>();
+
     pub(super) fn new() -> Self {
         let buckets = vec![Bucket::EMPTY; WIDTH * LEVELS].into_boxed_slice();
         let buckets = buckets.try_into().ok().expect("there are as many as were asked for");

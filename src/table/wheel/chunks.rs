@@ -57,6 +57,10 @@ impl<T: Copy> Chunks<T> {
         Self { chunks: Vec::new(), free: NONE }
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        self.chunks.capacity() * size_of::<ItemChunk<T>>()
+    }
+
     /// Returns the item at a position.
     #[inline]
     pub(super) fn at(&mut self, position: u32) -> &mut Item<T> {

@@ -282,6 +282,11 @@ impl<T: Copy> Wheel<T> {
         self.buckets.first().map(|first| self.buckets.bound(first))
     }
 
+    /// Returns the heap memory in use, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        Buckets::BYTES + self.chunks.bytes() + self.seats.bytes()
+    }
+
     /// Returns the latest tick to which the wheel was advanced.
     ///
     /// # Example

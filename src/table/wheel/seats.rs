@@ -72,6 +72,10 @@ impl Seats {
         Self { seats: Vec::new(), free: NONE, taken: 0 }
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        self.seats.capacity() * size_of::<Seat>()
+    }
+
     /// Takes a seat for an entry. The caller then stores the entry's position by [`move_to`](Self::move_to).
     ///
     /// # Panics

@@ -13,7 +13,9 @@ use crate::key::Key;
 use crate::sync::panics::catch;
 use crate::sync::{locals, wake};
 use crate::table::engine::find::Known;
+use crate::table::engine::shard::Shard;
 use crate::table::expiry::swept::{Sweeping, Swept};
+use crate::table::store::cursor::Cursor;
 use crate::table::store::page::SLOTS;
 use crate::table::store::slot_ref::SlotRef;
 use crate::table::store::word::{Word, past};
@@ -65,31 +67,36 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
     /// Scans until `visit` breaks. A scan that stops reports no session as gone, so it need not end any.
     fn try_scan(&self, clock: &dyn Fn() -> u64, visit: &mut Visitor<'_, K>) -> ControlFlow<()> {
         let mut overdue = Vec::new();
-        for shard in &self.engine.shards {
-            let mut next = Some(0);
-            while let Some(prefix) = next {
-                // 1. Load the words of a page, and then read the clock.
-                let pinned = self.engine.pin();
-                let page = shard.directory.page(prefix, &pinned);
-                let words: [Word; SLOTS] = core::array::from_fn(|index| page.slot(index).word());
-                let now = clock();
-                let time = page.time(now);
-                // 2. If the page is being replaced, finish that, and start it over.
-                if words.iter().any(|word| word.is_frozen()) {
-                    shard.replace_page(page, &self.engine.ctx(now, &pinned));
+        let mut cursor = Cursor::START;
+        loop {
+            // 1. Load the words of a page, and then read the clock.
+            let pinned = self.engine.pin();
+            let Some((shard, page)) = Shard::page_at(&self.engine.shards, cursor, &pinned) else {
+                break;
+            };
+            let words: [Word; SLOTS] = core::array::from_fn(|index| page.slot(index).word());
+            let now = clock();
+            let time = page.time(now);
+            // 2. If the page is being replaced, finish that, and start it over.
+            if words.iter().any(|word| word.is_frozen()) {
+                shard.replace_page(page, &self.engine.ctx(now, &pinned));
+                continue;
+            }
+            // 3. Visit its valid sessions, and note its overdue leases. If a key panics, the sweeper tries again.
+            let is_merged = cursor.has_passed(page.hash_range().prefix);
+            for index in (0..SLOTS).filter(|&index| words[index].is_leased()) {
+                let found = SlotRef::new(page, index, words[index]);
+                // SAFETY: a leased slot is published, and the pin protects its page.
+                if is_merged && unsafe { self.engine.has_passed(cursor, page, found.slot) } {
                     continue;
                 }
-                // 3. Visit its valid sessions, and note its overdue leases. If a key panics, the sweeper tries again.
-                for index in (0..SLOTS).filter(|&index| words[index].is_leased()) {
-                    let found = SlotRef::new(page, index, words[index]);
-                    if found.word.ticks_left(time, now) == 0 {
-                        catch(|| overdue.push(self.note_overdue(found, now)));
-                    } else if found.word.is_bound() {
-                        visit(Listed(found))?;
-                    }
+                if found.word.ticks_left(time, now) == 0 {
+                    catch(|| overdue.push(self.note_overdue(found, now)));
+                } else if found.word.is_bound() {
+                    visit(Listed(found))?;
                 }
-                next = page.hash_range().after();
             }
+            cursor.pass(page.hash_range());
         }
         // 4. End those by deadline, which is the order in which receivers get them.
         sort_by_rank(&mut overdue, |&(deadline, _)| deadline);

@@ -41,7 +41,7 @@ pub(crate) struct Shortcut<K> {
     stride: u32,
     /// If there are many pages: a bit for each, which is set when the page is replaced.
     replaced: Arc<[AtomicU64]>,
-    /// If there are few pages: each of them. Null while a page is being replaced, and after it was split.
+    /// If there are few pages: each of them. Null while a page is being replaced, and while it is split.
     entries: Arc<[AtomicPtr<()>]>,
 }
 
@@ -195,7 +195,7 @@ impl<K> Shortcut<K> {
     }
 
     /// Returns the indices of the entries or bits for a hash range. A range that is smaller than those with which the
-    /// table began has none: the entry or bit of the larger range was suspended when its page was split, and stays so.
+    /// table began has none: the entry or bit of the larger range was suspended when its page was split.
     fn indices(&self, range: HashRange) -> Range<usize> {
         let depth = self.depth - self.shard_bits;
         if range.depth > depth {
@@ -203,6 +203,11 @@ impl<K> Shortcut<K> {
         }
         let first = range.shard << depth | (range.prefix >> 1 >> (63 - depth)) as usize;
         first..first + (1 << (depth - range.depth))
+    }
+
+    /// Returns whether the addresses of pages are computed, so that a replacement slows the lookups in a page for good.
+    pub(crate) fn is_computed(&self) -> bool {
+        self.depth >= DEPTH_MANY
     }
 
     pub(crate) fn bytes(&self) -> usize {

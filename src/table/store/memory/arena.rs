@@ -15,6 +15,10 @@
 //! earlier ones. A page that has used up its range of ticks is *worn*. It is wiped, and restarts at tick 0 once a second
 //! scan has found no hazard pointer to it, not even an idle one. "Restarting a worn page" in
 //! `docs/internals/protocol.md` has the proof.
+//!
+//! A shrinker moves spare pages to the reserves of their chunks, and gives their memory back: see [`release`].
+
+pub(crate) mod release;
 
 use core::ptr::{self, NonNull};
 
@@ -37,6 +41,9 @@ const TINY_FLOOR_MAX: u64 = 1 << 25;
 
 /// The largest distance by which a page's time can begin earlier, for deadlines that are long past.
 const REACH_MAX: u64 = 1 << (TICK_BITS - 3);
+
+/// A thread takes so many pages from a reserve at once, as finding that takes a walk through all chunks.
+const REVIVED_MAX: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 1 } else { 16 };
 
 /// The ticks of the clock that a page's life must cover.
 #[derive(Clone, Copy, Debug)]
@@ -143,24 +150,12 @@ impl<K> Arena<K> {
         K: 'static,
     {
         loop {
-            // 1. Refill the stack, and take a page from it, or else a new one.
+            // Refill the stack, and take a page from it, or else a new one.
             self.refill(window, stripes, pinned);
             let page = Self::pop(&self.ready, pinned).unwrap_or_else(|| self.allocate());
-            let blank = Blank { arena: self, page };
-            if window.restarts {
-                blank.page().restart();
+            if let Some(blank) = (Blank { arena: self, page }).begin(window, hash_range) {
+                return blank;
             }
-            // 2. A page that was ready for an ordinary window may be worn for this one. Read its floor only once, as a
-            //    stale peek can still raise it.
-            let floor = next_floor(blank.page());
-            if floor > window.floor_max() {
-                // SAFETY: a blank owns its page.
-                unsafe { self.retire_worn(blank.into_page()) };
-                continue;
-            }
-            // 3. Begin its next life above all ticks since its restart.
-            blank.page().begin(window.now.wrapping_sub(floor + window.reach), floor, hash_range);
-            return blank;
         }
     }
 
@@ -183,15 +178,25 @@ impl<K> Arena<K> {
         // A model's batch is always one page.
         let bytes = if cfg!(leasehold_loom) { 0 } else { self.bytes() };
         let pages = (bytes / size_of::<Page<K>>() as u64) as usize;
-        self.retired.reclaim(stripes, pages, &mut |page| {
-            if core::mem::needs_drop::<K>() {
-                // SAFETY: the list hands over a page that its scan has found unprotected.
-                unsafe { Self::push(&self.stale, page.cast()) };
-            } else {
-                // SAFETY: as above.
-                unsafe { self.make_ready(page.cast(), window) };
-            }
-        });
+        // SAFETY: the list hands over a page that its scan has found unprotected.
+        self.retired
+            .reclaim(stripes, pages, &mut |page| unsafe { self.reuse(page.cast(), window) });
+    }
+
+    /// Moves a retired page towards the stack of ready ones.
+    ///
+    /// # Safety
+    ///
+    /// As for [`push`](Self::push).
+    #[inline]
+    unsafe fn reuse(&self, page: NonNull<Page<K>>, window: TickWindow) {
+        if core::mem::needs_drop::<K>() {
+            // SAFETY: by the contract.
+            unsafe { Self::push(&self.stale, page) };
+        } else {
+            // SAFETY: by the contract.
+            unsafe { self.make_ready(page, window) };
+        }
     }
 
     /// Drops the keys of up to two stale pages. That is more than the caller takes, so none stays stale for good.
@@ -238,13 +243,21 @@ impl<K> Arena<K> {
     /// Restarts the worn pages that no thread protects, if enough have gathered, and moves them to the stack.
     fn restart_worn(&self, stripes: &Stripes) {
         // Worn pages are rare, so their batch does not grow with the arena.
-        self.worn.reclaim(stripes, 0, &mut |page| {
-            let page = page.cast::<Page<K>>();
-            // SAFETY: pages live as long as the arena.
-            unsafe { page.as_ref() }.restart();
-            // SAFETY: the list hands over a page that its scan has found unprotected.
-            unsafe { Self::push(&self.ready, page) };
-        });
+        // SAFETY: the list hands over a page that its scan has found unprotected.
+        self.worn.reclaim(stripes, 0, &mut |page| unsafe { self.restart(page.cast()) });
+    }
+
+    /// Restarts a wiped page, and puts it on the stack.
+    ///
+    /// # Safety
+    ///
+    /// As for [`push`](Self::push). That scan came after the wipe, and counted idle hazard pointers.
+    #[inline]
+    unsafe fn restart(&self, page: NonNull<Page<K>>) {
+        // SAFETY: pages live as long as the arena.
+        unsafe { page.as_ref() }.restart();
+        // SAFETY: by the contract.
+        unsafe { Self::push(&self.ready, page) };
     }
 
     /// Puts a page on a stack.
@@ -298,7 +311,7 @@ impl<K> Arena<K> {
         }
     }
 
-    /// Returns a page that has had no life yet. If the newest chunk has none left, allocates another chunk.
+    /// Returns a page that has had no life yet, or else one of a reserve. If there is neither, allocates another chunk.
     fn allocate(&self) -> NonNull<Page<K>> {
         loop {
             // Acquire: pairs with the Release of `link`, so that this thread sees the chunk initialised.
@@ -308,9 +321,43 @@ impl<K> Arena<K> {
             if let Some(page) = chunk.and_then(Chunk::fresh) {
                 return page;
             }
-            // SAFETY: it is from this arena's list.
-            unsafe { self.link(newest) };
+            match chunk.and_then(Self::oldest_reserve) {
+                Some(chunk) => {
+                    if let Some(page) = self.revive(chunk) {
+                        return page;
+                    }
+                }
+                // SAFETY: it is from this arena's list.
+                None => unsafe { self.link(newest) },
+            }
         }
+    }
+
+    /// Returns the oldest chunk, up to `newest`, whose reserve may have pages. So the pages in use lie together.
+    fn oldest_reserve(newest: &Chunk<K>) -> Option<&Chunk<K>> {
+        let mut oldest = None;
+        let mut next = Some(newest);
+        while let Some(chunk) = next {
+            if chunk.reserve.may_have_items() {
+                oldest = Some(chunk);
+            }
+            // SAFETY: chunks live as long as the arena.
+            next = unsafe { chunk.previous().as_ref() };
+        }
+        oldest
+    }
+
+    /// Takes some pages from a chunk's reserve. Returns the lowest, and puts the others on the stack.
+    #[cold]
+    fn revive(&self, chunk: &Chunk<K>) -> Option<NonNull<Page<K>>> {
+        let mut taken = chunk.reserve.take(REVIVED_MAX)?;
+        chunk.restore_huge_pages();
+        let lowest = taken.next()?;
+        while let Some(index) = taken.next_back() {
+            // SAFETY: this thread has taken the page, which a scan had found unprotected before it was parked.
+            unsafe { Self::push(&self.ready, chunk.page(index)) };
+        }
+        Some(chunk.page(lowest))
     }
 
     /// Allocates a chunk after the newest one. If another thread was first, frees it again: the other chunk has pages.
@@ -366,11 +413,8 @@ impl<K> Arena<K> {
         }
         let rest = Rest(self);
         self.for_each_chunk(|chunk| {
-            // SAFETY: chunks live as long as the arena.
-            for page in unsafe { chunk.as_ref() }.iter() {
-                // SAFETY: by the contract no thread uses any page, so all are private.
-                unsafe { page.as_ref().drop_keys() };
-            }
+            // SAFETY: chunks live as long as the arena. By the contract no thread uses any page, so all are private.
+            unsafe { chunk.as_ref().for_each_page(&|page| page.drop_keys()) };
         });
         core::mem::forget(rest);
     }
@@ -390,11 +434,8 @@ impl<K> Drop for Arena<K> {
             }
         }
         self.for_each_chunk(|chunk| {
-            // SAFETY: chunks live as long as the arena.
-            for page in unsafe { chunk.as_ref() }.iter() {
-                // SAFETY: no thread uses any page any more, and the stacks were emptied above.
-                unsafe { page.as_ref().drop_successors() };
-            }
+            // SAFETY: chunks live as long as the arena. No thread uses any page any more, and the stacks were emptied above.
+            unsafe { chunk.as_ref().for_each_page(&|page| page.drop_successors()) };
             // SAFETY: no thread uses the chunk or its pages any more.
             unsafe { Chunk::free(chunk) };
         });
@@ -421,6 +462,26 @@ impl<K> Blank<'_, K> {
     pub(crate) fn page(&self) -> &Page<K> {
         // SAFETY: pages live as long as the arena.
         unsafe { self.page.as_ref() }
+    }
+
+    /// Begins the next life of a page without keys. If it is worn, queues it for its restart, and returns `None`.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(crate) fn begin(self, window: TickWindow, hash_range: HashRange) -> Option<Self> {
+        if window.restarts {
+            self.page().restart();
+        }
+        // A page that was ready for an ordinary window may be worn for this one. Read its floor only once, as a stale
+        // peek can still raise it.
+        let floor = next_floor(self.page());
+        if floor > window.floor_max() {
+            let arena = self.arena;
+            // SAFETY: a blank owns its page.
+            unsafe { arena.retire_worn(self.into_page()) };
+            return None;
+        }
+        // The life begins above all ticks since the page's restart.
+        self.page().begin(window.now.wrapping_sub(floor + window.reach), floor, hash_range);
+        Some(self)
     }
 
     /// Keeps the page from going back to the arena.

@@ -9,13 +9,12 @@ use core::alloc::Layout;
 use core::ptr::{self, NonNull};
 use std::alloc;
 
+use crate::mem::discard::{HUGE_PAGE as HUGE, Items};
+use crate::mem::reserve::Reserve;
 use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::sync::std_atomic::AtomicBool;
 use crate::table::store::memory::grant_times::PageLayout;
 use crate::table::store::page::Page;
-
-/// The size of a huge page on x86-64, and on AArch64 with pages of 4 KiB. Where huge pages have another size, the
-/// system gives none, and nothing else changes.
-const HUGE: usize = 2 << 20;
 
 /// How an arena allocates its chunks.
 #[derive(Clone, Copy)]
@@ -55,16 +54,6 @@ impl ChunkPolicy {
     }
 }
 
-/// Asks the system for huge pages. Nothing depends on whether it gives them. Miri has no `madvise`.
-#[cfg(all(any(target_os = "linux", target_os = "android"), not(miri)))]
-fn ask_for_huge_pages(memory: *mut u8, bytes: usize) {
-    // SAFETY: this is advice about memory that was just allocated, and does not change its contents.
-    unsafe { libc::madvise(memory.cast(), bytes, libc::MADV_HUGEPAGE) };
-}
-
-#[cfg(any(not(any(target_os = "linux", target_os = "android")), miri))]
-fn ask_for_huge_pages(_memory: *mut u8, _bytes: usize) {}
-
 /// Pages that lie one behind the other.
 pub(crate) struct Chunk<K> {
     /// The chunk that was allocated before this one; null if there is none.
@@ -76,6 +65,10 @@ pub(crate) struct Chunk<K> {
     policy: ChunkPolicy,
     /// The number of pages that were handed out. It goes on rising when there are no more.
     used: AtomicU64,
+    /// The unused pages that a shrinker has set aside. They have restarted.
+    pub(super) reserve: Reserve,
+    /// Whether the chunk had asked for huge pages, and a shrinker has forbidden them.
+    misses_huge_pages: AtomicBool,
 }
 
 impl<K> Chunk<K> {
@@ -94,13 +87,21 @@ impl<K> Chunk<K> {
         let Some(first) = NonNull::new(raw.cast::<Page<K>>()) else {
             alloc::handle_alloc_error(layout)
         };
-        if policy.asks_for_huge::<K>(pages) {
-            ask_for_huge_pages(raw, layout.size());
-        }
         // For `grant_times`, which reaches behind a page. A reference to the page has no provenance there.
         first.as_ptr().expose_provenance();
-        let used = AtomicU64::new(0);
-        let chunk = Self { previous, first, pages, total: before + pages, policy, used };
+        let chunk = Self {
+            previous,
+            first,
+            pages,
+            total: before + pages,
+            policy,
+            used: AtomicU64::new(0),
+            reserve: Reserve::default(),
+            misses_huge_pages: AtomicBool::new(false),
+        };
+        if policy.asks_for_huge::<K>(pages) {
+            chunk.items().ask_for_huge_pages();
+        }
         NonNull::from(Box::leak(Box::new(chunk)))
     }
 
@@ -133,8 +134,8 @@ impl<K> Chunk<K> {
     /// Returns a page that has had no life yet; `None` if all pages were handed out.
     pub(crate) fn fresh(&self) -> Option<NonNull<Page<K>>> {
         // Relaxed: only the count matters, as no thread has used the page before.
-        let index = self.used.fetch_add(1, Ordering::Relaxed) as usize;
-        let page = (index < self.pages).then(|| self.page(index))?;
+        let index = self.used.fetch_add(1, Ordering::Relaxed);
+        let page = (index < self.pages as u64).then(|| self.page(index as usize))?;
         let layout = self.policy.layout;
         // SAFETY: the page and what lies behind it are within the chunk, and only this thread has the page. All zero is
         // a page that has had no life yet.
@@ -148,14 +149,44 @@ impl<K> Chunk<K> {
         Some(page)
     }
 
-    /// Returns the pages that were handed out.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = NonNull<Page<K>>> {
+    /// Visits the pages that were handed out, except those in the reserve, which have neither keys nor successors.
+    pub(crate) fn for_each_page(&self, visit: &dyn Fn(&Page<K>)) {
         // Relaxed: only the last user of the chunk calls this, after everything that other threads did.
-        let used = (self.used.load(Ordering::Relaxed) as usize).min(self.pages);
-        (0..used).map(|index| self.page(index))
+        let used = self.used.load(Ordering::Relaxed).min(self.pages as u64) as usize;
+        for index in 0..used {
+            if !self.reserve.contains(index) {
+                // SAFETY: the page was initialised when it was handed out.
+                visit(unsafe { self.page(index).as_ref() });
+            }
+        }
     }
 
-    fn page(&self, index: usize) -> NonNull<Page<K>> {
+    pub(super) fn items(&self) -> Items {
+        let item_bytes = self.policy.layout.size::<K>();
+        let spare_bytes = self.layout().size() - self.pages * item_bytes;
+        Items { start: self.first.cast(), item_bytes, len: self.pages, spare_bytes }
+    }
+
+    /// Returns the number of pages in all earlier chunks.
+    pub(super) fn pages_before(&self) -> usize {
+        self.total - self.pages
+    }
+
+    /// Notes that huge pages were forbidden, so that [`restore_huge_pages`](Self::restore_huge_pages) asks again.
+    pub(super) fn miss_huge_pages(&self) {
+        // Relaxed: a hint.
+        self.misses_huge_pages.store(self.policy.asks_for_huge::<K>(self.pages), Ordering::Relaxed);
+    }
+
+    /// Asks for huge pages again, as the table is growing into this chunk.
+    pub(super) fn restore_huge_pages(&self) {
+        // Relaxed: a hint.
+        if self.misses_huge_pages.swap(false, Ordering::Relaxed) {
+            self.items().ask_for_huge_pages();
+        }
+    }
+
+    pub(super) fn page(&self, index: usize) -> NonNull<Page<K>> {
         assert!(index < self.pages);
         // SAFETY: the chunk has more than `index` pages.
         unsafe { self.policy.layout.nth(self.first, index) }

@@ -65,4 +65,12 @@ impl RetiredPages {
         // 2. Scan for the pages that were retired by then.
         self.list.take_unprotected(count, stripes, self.idle, reuse);
     }
+
+    /// Like [`reclaim`](Self::reclaim), however few pages there are.
+    #[inline]
+    pub(crate) fn reclaim_all(&self, stripes: &Stripes, reuse: &mut dyn FnMut(NonNull<()>)) {
+        // Acquire: as in `reclaim`.
+        let count = self.count.load(Ordering::Acquire);
+        self.list.take_unprotected(count, stripes, self.idle, reuse);
+    }
 }
