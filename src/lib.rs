@@ -281,7 +281,7 @@ pub use pool::Pool;
 pub use sessions::Sessions;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
-pub use sessions::modelled::{CellsModel, TakenCell};
+pub use sessions::modelled::{CellsModel, TakenCell, ValueModel, ValuesModel};
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
 pub use sync::hazard::modelled::fence_hazard_pointers;

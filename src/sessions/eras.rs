@@ -59,6 +59,12 @@ impl Eras {
         self.kept.get().is_some_and(|own| own[list % LISTS_MAX].own_address() == era.address())
     }
 
+    /// Returns the heap memory in use.
+    #[inline]
+    pub(super) fn bytes(&self) -> usize {
+        self.kept.bytes() + self.spares.bytes()
+    }
+
     /// Takes step 1. The caller then loads the head with sequential consistency.
     pub(super) fn announce(&self, list: usize, era: Era) -> Announcement<'_> {
         match self.kept.get_or_create() {

@@ -112,6 +112,7 @@ mod outbox;
 mod published;
 mod session;
 mod shared;
+mod shrink;
 mod start;
 mod state;
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]

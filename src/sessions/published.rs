@@ -122,6 +122,8 @@ impl<K> Published<K> {
         }
         if consumers.letters.len() == 1 {
             self.end_batch(consumers);
+            // This frees the batch, which may be the large last one of a burst.
+            return mem::take(&mut consumers.letters).next();
         }
         consumers.letters.next()
     }

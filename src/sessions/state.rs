@@ -1,11 +1,11 @@
 //! The word that says who may use a cell.
 //!
 //! ```text
-//!            offer              borrow
-//!  Owned ──────────▶ Idle(token) ⇄ Borrowed(thread) ⟲ hand over
-//!    ▲                  │    give back   │
-//!    └──────────────────┴────────────────┘
-//!                      end
+//!        revive       offer              borrow
+//!  Dormant ⇄ Owned ──────────▶ Idle(token) ⇄ Borrowed(thread) ⟲ hand over
+//!     shrink   ▲                  │    give back   │
+//!              └──────────────────┴────────────────┘
+//!                                end
 //! ```
 //!
 //! | state | word | the value belongs to |
@@ -13,6 +13,7 @@
 //! | idle | the session's token, with bit 0 clear | nobody |
 //! | borrowed | the thread's mark, `BUSY`, and perhaps `WAITED` | that thread |
 //! | owned | `BUSY` and `ENDED`, with a link while the cell is free | an inserter, the last borrower, the outbox or a free list |
+//! | dormant | zero, which is no token | nobody: the rest of the cell may have been discarded |
 //!
 //! A table never repeats a token. So a thread that found a session long ago cannot borrow the cell from a later one, and
 //! a borrower needs no second lookup.
@@ -21,6 +22,7 @@
 //! borrower. So the sweeper never waits for a closure.
 
 use crate::id::Token;
+use crate::mem::discard::simulated::Words;
 use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
 use crate::sync::locals;
 use crate::table::store::word::{STAMP_BITS, token_parts};
@@ -32,6 +34,8 @@ const WAITED: u64 = 2;
 /// The cell has no session.
 const ENDED: u64 = 4;
 const LINK_SHIFT: u32 = 3;
+/// The whole word of a cell whose memory may be discarded. That leaves the word as it is.
+const DORMANT: u64 = 0;
 
 /// A value of a [`CellState`].
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -57,7 +61,12 @@ impl Snapshot {
     }
 
     pub(super) fn is_idle(self) -> bool {
-        self.0 & BUSY == 0
+        self.0 & BUSY == 0 && !self.is_dormant()
+    }
+
+    #[inline(always)]
+    pub(super) fn is_dormant(self) -> bool {
+        self.0 == DORMANT
     }
 
     pub(super) fn is_borrowed(self) -> bool {
@@ -173,5 +182,25 @@ impl CellState {
     #[inline(always)]
     pub(super) fn link(&self) -> u64 {
         self.load().0 >> LINK_SHIFT
+    }
+
+    /// Makes an empty cell that the caller owns dormant.
+    #[inline]
+    pub(super) fn make_dormant(&self) {
+        // Relaxed: the reserve releases the cell to its next owner.
+        self.0.store(DORMANT, Ordering::Relaxed);
+    }
+
+    /// Makes a dormant cell owned, once its content is valid again.
+    #[inline]
+    pub(super) fn revive(&self) {
+        // Relaxed: a thread with a stale id acts on neither word.
+        self.0.store(BUSY | ENDED, Ordering::Relaxed);
+    }
+
+    /// Names the word to a simulated discard.
+    #[inline]
+    pub(super) fn name_word<'a>(&'a self, words: &mut Words<'a>) {
+        words.atomic(&self.0);
     }
 }

@@ -4,26 +4,41 @@
 
 use core::alloc::Layout;
 use core::marker::PhantomData;
+use core::mem::MaybeUninit;
 use core::ptr::NonNull;
 
 use super::cells::Cells;
 use super::state::CellState;
 use super::waiters::Waiters;
+use crate::mem::discard::simulated::Words;
 use crate::sync::panics::catch;
 use crate::sync::{Lock, UnsafeCell};
 use crate::table::engine::bound::ValueId;
 
-/// Larger values are boxed. Cells are reused but never freed, so this bounds what stays after a peak.
+/// Larger values are boxed. Only a shrink gives cells back, so this bounds what stays after a peak without one.
 const INLINE_MAX: usize = 72;
 
 #[repr(C)]
 struct Layered<T> {
     state: CellState,
-    content: UnsafeCell<T>,
+    /// It is initialised unless the cell is dormant. Zeros need not be a `None`.
+    content: UnsafeCell<MaybeUninit<Option<T>>>,
 }
 
-type Inline<V> = Layered<Option<V>>;
-type Boxed<V> = Layered<Option<Box<Option<V>>>>;
+type Inline<V> = Layered<V>;
+type Boxed<V> = Layered<Box<Option<V>>>;
+
+impl<T> Layered<T> {
+    fn empty() -> Self {
+        Self { state: CellState::owned(), content: UnsafeCell::new(MaybeUninit::new(None)) }
+    }
+
+    /// Returns the address of the content. A model counts that as a write.
+    #[inline(always)]
+    fn content(&self) -> *mut Option<T> {
+        self.content.with_mut(|content| content.cast())
+    }
+}
 
 pub(super) struct Values<V> {
     cells: Cells,
@@ -50,7 +65,7 @@ impl<V> Copy for Cell<'_, V> {}
 impl<'a, V> Cell<'a, V> {
     #[inline(always)]
     pub(super) fn state(self) -> &'a CellState {
-        // SAFETY: the cell is initialised, and lives as long as its `Values`.
+        // SAFETY: the state word is initialised, and lives as long as its `Values`.
         unsafe { self.start.as_ref() }
     }
 
@@ -64,10 +79,9 @@ impl<'a, V> Cell<'a, V> {
         // SAFETY: the cell has the layout that `IS_BOXED` selects, and the access is exclusive by the contract.
         unsafe {
             if Values::<V>::IS_BOXED {
-                let content = &self.start.cast::<Boxed<V>>().as_ref().content;
-                content.with_mut(|boxed| &mut **(*boxed).get_or_insert_default())
+                (*self.start.cast::<Boxed<V>>().as_ref().content()).get_or_insert_default()
             } else {
-                self.start.cast::<Inline<V>>().as_ref().content.with_mut(|value| &mut *value)
+                &mut *self.start.cast::<Inline<V>>().as_ref().content()
             }
         }
     }
@@ -82,9 +96,42 @@ impl<'a, V> Cell<'a, V> {
         // SAFETY: as in `value`.
         unsafe {
             if Values::<V>::IS_BOXED {
-                *self.start.cast::<Boxed<V>>().as_ref().content.with_mut(|boxed| (*boxed).take())?
+                *(*self.start.cast::<Boxed<V>>().as_ref().content()).take()?
             } else {
                 self.value().take()
+            }
+        }
+    }
+
+    /// Makes a dormant cell empty and owned. Threads with a stale id may be reading its state word.
+    ///
+    /// # Safety
+    ///
+    /// The caller has taken the cell from its reserve.
+    unsafe fn revive(self) {
+        // SAFETY: as in `value`. The old content may be invalid, and is not read.
+        unsafe {
+            if Values::<V>::IS_BOXED {
+                self.start.cast::<Boxed<V>>().as_ref().content().write(None);
+            } else {
+                self.start.cast::<Inline<V>>().as_ref().content().write(None);
+            }
+        }
+        self.state().revive();
+    }
+
+    /// Zeroes the content, as a discard would.
+    ///
+    /// # Safety
+    ///
+    /// The cell is dormant, and the caller withholds it.
+    unsafe fn zero_content(self) {
+        // SAFETY: as in `revive`.
+        unsafe {
+            if Values::<V>::IS_BOXED {
+                self.start.cast::<Boxed<V>>().as_ref().content().write_bytes(0, 1);
+            } else {
+                self.start.cast::<Inline<V>>().as_ref().content().write_bytes(0, 1);
             }
         }
     }
@@ -133,7 +180,11 @@ impl<V> Values<V> {
         }
     }
 
+    #[cold]
     fn allocate_new(&self) -> Cell<'_, V> {
+        if let Some(revived) = self.revive() {
+            return revived;
+        }
         let mut run = self.cells.grow();
         let first = run.next().expect("a run has a cell");
         // SAFETY: the cells are new, and this thread owns them.
@@ -147,20 +198,35 @@ impl<V> Values<V> {
         }
     }
 
+    /// Revives a run of dormant cells, if there are any. Returns the first, and frees the others.
+    fn revive(&self) -> Option<Cell<'_, V>> {
+        let mut run = self.cells.take_dormant()?;
+        // SAFETY: a reserve has only ids of `allocate`, and this thread has taken these.
+        unsafe {
+            let first = self.cell(run.next()?);
+            first.revive();
+            // In reverse, as in `allocate_new`.
+            while let Some(id) = run.next_back() {
+                self.cell(id).revive();
+                self.cells.recycle(id);
+            }
+            Some(first)
+        }
+    }
+
     /// Makes a cell empty and owned.
     ///
     /// # Safety
     ///
     /// The cell was never used, and no other thread has its id.
     unsafe fn initialise(&self, id: ValueId) -> Cell<'_, V> {
-        let state = CellState::owned();
         // SAFETY: the access is exclusive by the contract, and the memory has the layout that `IS_BOXED` selects.
         unsafe {
             let start = self.cells.get(id);
             if Self::IS_BOXED {
-                start.cast().write(Boxed::<V> { state, content: UnsafeCell::new(None) });
+                start.cast().write(Boxed::<V>::empty());
             } else {
-                start.cast().write(Inline::<V> { state, content: UnsafeCell::new(None) });
+                start.cast().write(Inline::<V>::empty());
             }
             self.cell(id)
         }
@@ -189,8 +255,30 @@ impl<V> Values<V> {
 
     /// Returns whether a cell still belongs to a session. No insert is running.
     pub(super) fn has_idle(&self) -> bool {
-        // SAFETY: every cell that was used is initialised.
+        // SAFETY: every cell that was used has a state word.
         self.cells.all().any(|id| unsafe { self.cell(id) }.state().load().is_idle())
+    }
+
+    /// Gives the memory of the free cells back to the OS. About `count` cells have a value. It runs no destructor.
+    pub(super) fn shrink<'a>(&'a self, count: u64) {
+        let name_content = |id, words: &mut Words<'a>| {
+            // SAFETY: a discard names only dormant cells, and stores its zeros while it withholds them.
+            words.other(move || unsafe { self.cell(id).zero_content() });
+        };
+        // SAFETY: only an owner or a borrower accesses a value, and `free` has taken that of a free cell.
+        unsafe { self.cells.shrink(count, &name_content) };
+    }
+
+    /// Returns the heap memory in use, if `count` cells have a value.
+    pub(super) fn bytes(&self, count: u64) -> usize {
+        let box_bytes = if Self::IS_BOXED { size_of::<Option<V>>() } else { 0 };
+        self.cells.bytes() + count as usize * box_bytes
+    }
+
+    /// Returns the number of cells that were ever used.
+    #[cfg(any(test, leasehold_loom))]
+    pub(super) fn used(&self) -> u64 {
+        self.cells.used()
     }
 
     #[inline(always)]
@@ -207,11 +295,68 @@ impl<V> Drop for Values<V> {
             return;
         }
         for id in self.cells.all() {
-            // SAFETY: every cell that was used is initialised, and `self` is borrowed mutably.
-            let value = unsafe { self.cell(id).take() };
+            // SAFETY: every cell that was used has a state word.
+            let cell = unsafe { self.cell(id) };
+            // A dormant cell has no valid content, and a write would make its memory resident again.
+            if cell.state().load().is_dormant() {
+                continue;
+            }
+            // SAFETY: the other cells are initialised, and `self` is borrowed mutably.
+            let value = unsafe { cell.take() };
             if value.is_some() {
                 catch(|| drop(value));
             }
         }
+    }
+}
+
+#[cfg(all(test, target_os = "linux", not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use super::*;
+
+    /// They lie in ten chunks.
+    const CELLS: u32 = 10_000;
+
+    fn allocate_all(values: &Values<u64>, count: u32) -> Vec<u32> {
+        Vec::from_iter((0..count).map(|_| values.allocate().id.0))
+    }
+
+    /// Frees some cells that the test has allocated, and shrinks.
+    fn give_back(values: &Values<u64>, ids: impl IntoIterator<Item = u32>) {
+        for id in ids {
+            // SAFETY: the test owns the cell.
+            unsafe { values.free(ValueId(id)) };
+        }
+        values.shrink(0);
+    }
+
+    #[test]
+    fn dormant_cells_come_back_lowest_first_before_the_arena_grows() {
+        let values = Values::new(2);
+        let mut ids = allocate_all(&values, CELLS);
+        let peak = values.bytes(0);
+        fastrand::Rng::with_seed(0).shuffle(&mut ids);
+        give_back(&values, ids);
+        assert!(values.bytes(0) < peak * 3 / 4, "{peak}, then {}", values.bytes(0));
+        assert!(!values.has_idle());
+
+        assert_eq!(allocate_all(&values, CELLS), Vec::from_iter(0..CELLS));
+        assert_eq!(values.used(), CELLS.into());
+        assert!(values.bytes(0) >= peak);
+    }
+
+    #[test]
+    fn parallel_bursts_take_no_new_cells_while_there_are_dormant_ones() {
+        let values = Values::new(2);
+        give_back(&values, allocate_all(&values, CELLS));
+        for _ in 0..10 {
+            // Each list may keep a run from the other threads.
+            let share = || allocate_all(&values, CELLS / 4 - 16);
+            let ids = std::thread::scope(|scope| {
+                [(); 4].map(|()| scope.spawn(share)).map(|thread| thread.join().unwrap())
+            });
+            give_back(&values, ids.concat());
+        }
+        assert_eq!(values.used(), CELLS.into());
     }
 }

@@ -10,6 +10,7 @@ use core::time::Duration;
 use std::time::Instant;
 
 use super::state::{CellState, Snapshot};
+use crate::collections::shrink::Shrink;
 use crate::id::Token;
 use crate::sync::thread::{self, Thread};
 use crate::sync::{Lock, time};
@@ -21,6 +22,9 @@ const FAIR_AFTER: Duration = Duration::from_micros(500);
 /// How often a thread that waits for a closure checks the deadline itself. There may be no sweeper, or the thread may be
 /// blocking the runtime that sweeps.
 const RECHECK: Duration = Duration::from_millis(100);
+
+/// The queue keeps room for this many threads after a burst.
+const KEPT_WAITERS: usize = 256;
 
 /// The waiters for all cells. Calls on a free value never take this lock.
 pub(super) struct Waiters(Lock<Queue>);
@@ -213,5 +217,6 @@ impl Drop for Queued<'_> {
         let mut queue = self.waiters.0.lock();
         let at = queue.position(self.serial);
         queue.waiters.remove(at);
+        queue.waiters.shrink_beyond(KEPT_WAITERS);
     }
 }

@@ -83,6 +83,21 @@ fn a_receiver_of_expired_sessions_catches_up() {
     );
 }
 
+#[test]
+fn a_receiver_frees_the_last_batch_of_expired_sessions() {
+    let _alone = alone();
+    let clock = ManualClock::new();
+    let sessions = Sessions::<u64, u64>::builder().clock(clock.clone()).sweep_by_hand().build();
+    let expired = sessions.expired();
+    (0..2_000).for_each(|key| _ = sessions.try_insert(key, key, TERM).unwrap());
+    clock.advance(TERM);
+    sessions.sweep();
+    (1..2_000).for_each(|_| _ = expired.try_recv().unwrap());
+    let before = heap();
+    expired.try_recv().unwrap();
+    assert!(heap() < before);
+}
+
 /// The claims must still find their items after the memory around them is freed.
 #[test]
 fn a_job_queue_catches_up_while_items_are_claimed() {

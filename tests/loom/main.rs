@@ -3,6 +3,7 @@
 
 mod claims;
 mod clock;
+mod dormant_cells;
 mod ends;
 mod events;
 mod fence;

@@ -50,6 +50,21 @@ impl Stall {
         stall_after_loads(self.loads, Box::new(wait));
         rival
     }
+
+    /// Like [`spawn`](Self::spawn), but the thread starts at the stall. So it sees all that the operation has stored.
+    pub(crate) fn spawn_late<T: 'static>(
+        self,
+        run: impl FnOnce() -> T + 'static,
+    ) -> Rc<Cell<Option<T>>> {
+        let result = Rc::new(Cell::new(None));
+        let stored = result.clone();
+        let wait = move || {
+            self.is_reached.store(true, Relaxed);
+            stored.set(Some(thread::spawn(run).join().unwrap()));
+        };
+        stall_after_loads(self.loads, Box::new(wait));
+        result
+    }
 }
 
 /// The thread that runs during a stall.

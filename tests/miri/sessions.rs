@@ -50,3 +50,19 @@ fn an_expiry_delivers_the_value_and_admits_a_waiter() {
         assert!(next.wait().unwrap() > token);
     });
 }
+
+/// Each thread revives the cells that the other has zeroed. Zeros are an invalid `String`.
+#[test]
+fn threads_shrink_beside_their_inserts() {
+    let sessions = Sessions::<String, String>::new();
+    on_two_threads(|number| {
+        let own = ["ann", "bob"][number as usize];
+        for _ in 0..3 {
+            let token = sessions.try_insert(own, own.to_owned(), TERM).unwrap();
+            assert!(sessions.get("ann").is_none_or(|value| value == "ann"));
+            assert_eq!(sessions.remove(own, token).unwrap(), own);
+            sessions.shrink_to_fit();
+        }
+    });
+    assert!(sessions.memory_bytes() > 0);
+}

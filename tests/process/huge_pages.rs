@@ -14,6 +14,11 @@ const KEYS: usize = 400_000;
 /// Returns how many bytes of this process's memory are advised to be huge pages: `VmFlags` of `proc_pid_smaps(5)`.
 /// Returns `None` if the system has no huge pages.
 fn advised() -> Option<usize> {
+    bytes_with_flag("hg")
+}
+
+/// Like [`advised`], for any flag.
+pub(super) fn bytes_with_flag(wanted: &str) -> Option<usize> {
     if !fs::exists("/sys/kernel/mm/transparent_hugepage").unwrap() {
         return None;
     }
@@ -26,7 +31,7 @@ fn advised() -> Option<usize> {
             Some("Size:") => size = words.next()?.parse::<usize>().ok()? * 1024,
             Some("VmFlags:") => {
                 has_flags = true;
-                advised += if words.any(|flag| flag == "hg") { size } else { 0 };
+                advised += if words.any(|flag| flag == wanted) { size } else { 0 };
             }
             _ => {}
         }

@@ -9,6 +9,7 @@ use leasehold::clock::ManualClock;
 use leasehold::sessions::{SessionError, SessionToken};
 
 use super::fork::succeeds_in_child;
+use super::huge_pages::bytes_with_flag;
 use super::rosters::resident_kib;
 use crate::support::own_process;
 use crate::support::process::this_test;
@@ -89,4 +90,67 @@ fn forked_workers_have_distinct_tokens() {
         random_digits.insert(text[11..16].to_vec());
     }
     assert!(random_digits.len() >= 7, "{random_digits:?}");
+}
+
+/// Their cells take 16 MB, and so most of the memory.
+const BURST: u64 = 200_000;
+
+type Large = [u64; 8];
+
+fn insert_all(sessions: &Sessions<u64, Large>, count: u64) {
+    (0..count).for_each(|key| _ = sessions.try_insert(key, [key; 8], TTL).unwrap());
+}
+
+fn revoke_all(sessions: &Sessions<u64, Large>, count: u64) {
+    (0..count).for_each(|key| _ = sessions.revoke(&key).unwrap());
+}
+
+fn peak_kib() -> u64 {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap();
+    let line = status.lines().find(|line| line.starts_with("VmHWM")).unwrap();
+    line.split_whitespace().nth(1).unwrap().parse().unwrap()
+}
+
+#[test]
+fn a_shrink_gives_a_burst_back_and_the_drop_does_not_touch_it_again() {
+    own_process!();
+    let (sessions, _) = by_hand::<Large>(usize::MAX);
+    let before = resident_kib();
+    let measure = || {
+        let resident = resident_kib().saturating_sub(before);
+        let reported = sessions.memory_bytes() as u64 >> 10;
+        assert!(resident.abs_diff(reported) < (resident / 5).max(1_024), "{resident}, {reported}");
+        resident
+    };
+    insert_all(&sessions, BURST);
+    let peak = measure();
+    revoke_all(&sessions, BURST);
+    sessions.shrink_to_fit();
+    let left = measure();
+    assert!(left < peak / 8, "{peak} KiB, then {left}");
+
+    // With the ballast, any further memory is a new peak of the process.
+    let _ballast = std::hint::black_box(vec![1_u8; 2_048 * peak as usize]);
+    let highest = peak_kib();
+    drop(sessions);
+    assert!(peak_kib() < highest + 2_000, "{highest} KiB, then {}", peak_kib());
+}
+
+/// The kernel would refill discarded memory to make huge pages. But the advice against that can add two mappings.
+#[test]
+fn a_shrink_forbids_huge_pages_only_in_large_chunks_of_cells() {
+    own_process!();
+    let Some(before) = bytes_with_flag("nh") else { return };
+    let forbidden = || bytes_with_flag("nh").unwrap() - before;
+    let (sessions, _) = by_hand::<Large>(usize::MAX);
+    insert_all(&sessions, 10_000);
+    revoke_all(&sessions, 10_000);
+    sessions.shrink_to_fit();
+    assert_eq!(forbidden(), 0);
+
+    insert_all(&sessions, BURST);
+    revoke_all(&sessions, BURST);
+    sessions.shrink_to_fit();
+    // The large chunks of cells have 18 MB, and the whole table has less than 15.
+    assert!(forbidden() > 16_000_000, "{} bytes", forbidden());
 }

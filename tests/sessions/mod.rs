@@ -7,6 +7,7 @@ mod model;
 mod preempted;
 mod renewals;
 mod search;
+mod shrink;
 mod stall;
 mod threads;
 mod upsert;

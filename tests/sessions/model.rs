@@ -39,6 +39,8 @@ struct Run<'a> {
     /// The last session of a key, if it expired.
     expired: HashMap<u64, Live>,
     values: u64,
+    /// The time of the last shrink, which may have forgotten the keys that had expired by then.
+    shrunk_at: Option<u64>,
 }
 
 /// Takes `steps` random steps. `draw` returns a number below its argument.
@@ -63,6 +65,7 @@ pub(crate) fn run(steps: usize, draw: &mut dyn FnMut(u64) -> u64) {
         tokens,
         expired,
         values,
+        shrunk_at: None,
     };
     (0..steps).for_each(|_| run.step());
     run.waiters.clear();
@@ -83,6 +86,7 @@ impl Run<'_> {
             5 => _ = self.waiters.get_mut(&key).and_then(VecDeque::pop_front),
             6..9 => self.insert(key),
             9..13 => self.upsert(key),
+            13 => self.shrink(),
             other => match other % 8 {
                 0..3 => self.try_insert(key),
                 3 | 4 => self.renew(key),
@@ -92,6 +96,11 @@ impl Run<'_> {
             },
         }
         self.settle();
+    }
+
+    fn shrink(&mut self) {
+        self.sessions.shrink_to_fit();
+        self.shrunk_at = Some(self.clock.now());
     }
 
     fn ttl(&mut self) -> Duration {
@@ -240,13 +249,11 @@ impl Run<'_> {
         result: Result<T, SessionError>,
     ) -> Option<(&mut Live, T)> {
         let is_meant = |live: &&Live| token.is_none_or(|token| token == live.token);
-        let age = self
-            .expired
-            .get(&key)
-            .filter(is_meant)
-            .map(|it| self.clock.now() - it.deadline.unwrap());
+        let expired_at = self.expired.get(&key).filter(is_meant).map(|it| it.deadline.unwrap());
+        let age = expired_at.map(|at| self.clock.now() - at);
         // A table that is short of room or stamps forgets expired keys. The limit of a day is exact to four ticks.
-        let may_forget = self.keys > 100 || cfg!(any(leasehold_tiny, fuzzing));
+        let may_forget =
+            self.keys > 100 || expired_at <= self.shrunk_at || cfg!(any(leasehold_tiny, fuzzing));
         let expected = match (self.live.get(&key), age) {
             (Some(live), _) if is_meant(&live) => {
                 return Some((self.live.get_mut(&key)?, result.unwrap()));

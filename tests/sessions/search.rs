@@ -40,6 +40,7 @@ enum Kind {
     Upsert,
     UpsertNone,
     Sweep,
+    Shrink,
     Receive,
     Close,
     /// Lets a second pass.
@@ -48,7 +49,7 @@ enum Kind {
 use Kind::*;
 
 /// The calls that can run while another is stalled.
-const CALLS: [Kind; 17] = [
+const CALLS: [Kind; 18] = [
     TryInsert,
     Insert,
     Renew,
@@ -65,6 +66,7 @@ const CALLS: [Kind; 17] = [
     Upsert,
     UpsertNone,
     Sweep,
+    Shrink,
     Receive,
 ];
 
@@ -216,6 +218,10 @@ impl Subject {
                 });
                 Ok(upserted.unwrap_or_else(rejection))
             }
+            Shrink => {
+                sessions.shrink_to_fit();
+                Ok(Outcome::Done)
+            }
             _ => {
                 sessions.sweep();
                 Ok(Outcome::Done)
@@ -281,7 +287,7 @@ impl Map {
                 self.entries = [None; 2];
                 Outcome::Done
             }
-            (Sweep | Receive, _) => Outcome::Done,
+            (Sweep | Shrink | Receive, _) => Outcome::Done,
             (Len, _) => Outcome::Number(sessions as u64),
             (IsEmpty, _) => Outcome::Number((sessions == 0).into()),
             (TryInsert, Some(_)) => Outcome::Taken(Some(left)),
@@ -520,4 +526,9 @@ fn stalled_updates_and_removals() {
 #[test]
 fn stalled_sweeps_receivers_and_drops() {
     search(&[Sweep, Receive, Close]);
+}
+
+#[test]
+fn stalled_shrinks() {
+    search(&[Shrink]);
 }

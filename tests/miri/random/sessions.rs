@@ -54,11 +54,12 @@ fn owners_and_visitors() {
             let index = random.usize(..newest.len());
             let key = KEYS[index];
             let mut token = None;
-            match random.u8(..10) {
+            match random.u8(..11) {
                 0..=2 => token = sessions.try_insert(key, [0; 2], TERM).ok(),
                 3..=5 => token = sessions.insert(key, [0; 2], TERM).timeout(2 * TERM).wait().ok(),
                 6 => _ = sessions.upsert(key, TERM, |value| visit(value.get_or_insert_default())),
                 7 | 8 => _ = sessions.read(key, |[begun, ended]| assert_eq!(begun, ended)),
+                9 => sessions.shrink_to_fit(),
                 _ => _ = sessions.revoke(key).as_mut().map(visit),
             }
             if let Some(token) = token {

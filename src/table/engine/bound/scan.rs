@@ -148,6 +148,13 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
         horizon.is_some_and(|it| it.is_after(now)) && now < self.engine.time.timers.next()
     }
 
+    /// Ends the leases that are overdue. Unlike a sweep, it keeps no other thread from doing so if it stalls in a key.
+    pub(crate) fn end_overdue(&self) {
+        if !self.is_swept_until(self.engine.clock.now()) {
+            self.scan(&mut |_| ());
+        }
+    }
+
     /// Sweeps some pages, unless another call is sweeping.
     pub(crate) fn sweep_some(&self) -> Result<Swept, Sweeping> {
         struct Restore(bool);

@@ -1,0 +1,137 @@
+//! Gives the memory of free cells back to the OS, and finds those cells again before the arena grows.
+//!
+//! The shrinker pops a cell as any inserter does, makes it [dormant](CellState::make_dormant), and parks it in the
+//! [`Reserve`] of its chunk. "Giving cells back" in `docs/internals/sessions.md` shows that this is sound.
+//!
+//! All of it is `#[inline]`, so that the library does not compile it.
+
+use core::ptr::NonNull;
+
+use super::{CHUNKS, Cells, FIRST_CHUNK, RUN, locate};
+use crate::mem::discard::simulated::Words;
+use crate::mem::discard::{IS_SUPPORTED, Items, os_page};
+use crate::mem::reserve::Reserve;
+#[cfg(doc)]
+use crate::sessions::state::CellState;
+use crate::sync::atomic::Ordering;
+use crate::table::engine::bound::ValueId;
+use crate::threads::sole::SoleFlag;
+
+/// A shrink leaves the cells alone unless one in so many is unused, and the unused ones would fill so many OS pages.
+/// Otherwise the bitmaps are likely to take more memory than they give back.
+const UNUSED_SHARE_MIN: u64 = 8;
+const UNUSED_PAGES_MIN: u64 = if cfg!(fuzzing) { 0 } else { 4 };
+
+/// The dormant cells of an arena. The first shrink that is worthwhile allocates this.
+#[derive(Default)]
+pub(super) struct Dormant {
+    by_chunk: [Reserve; CHUNKS],
+    shrinker: SoleFlag,
+}
+
+/// Returns the cell at an index of a chunk. It is the inverse of [`locate`].
+#[inline]
+fn id_at(chunk: usize, index: usize) -> ValueId {
+    ValueId(((FIRST_CHUNK << chunk) - FIRST_CHUNK + index as u64) as u32)
+}
+
+impl Cells {
+    /// Takes up to a run of the lowest dormant cells. The caller owns them, and writes their contents anew.
+    #[inline]
+    pub(in crate::sessions) fn take_dormant(
+        &self,
+    ) -> Option<impl DoubleEndedIterator<Item = ValueId> + use<>> {
+        for (chunk, reserve) in self.dormant.get()?.by_chunk.iter().enumerate() {
+            if let Some(taken) = reserve.take(RUN as usize) {
+                return Some(taken.map(move |index| id_at(chunk, index)));
+            }
+        }
+        None
+    }
+
+    /// Makes the free cells dormant, and gives back the OS pages that have no others.
+    ///
+    /// `in_use` estimates how many cells have a value. A simulation calls `name_content` to learn the rest of a cell.
+    ///
+    /// # Safety
+    ///
+    /// Only the owner of a cell accesses what follows its state word, and a free cell has nothing there to drop.
+    #[inline]
+    pub(in crate::sessions) unsafe fn shrink<'a>(
+        &'a self,
+        in_use: u64,
+        name_content: &dyn Fn(ValueId, &mut Words<'a>),
+    ) {
+        if !IS_SUPPORTED || !self.is_worth_shrinking(in_use) {
+            return;
+        }
+        let dormant = self.dormant.get_or_init(Dormant::default);
+        let Some(_turn) = dormant.shrinker.wait_for_turn() else { return };
+
+        // 1. Move the free cells to the reserves, where inserters find them too. So a stall here withholds one cell.
+        for list in 0..self.free.len() {
+            // Other threads may push as fast as this one pops.
+            for _ in 0..self.used() {
+                let Some(id) = self.pop(list, 0) else { break };
+                // SAFETY: a free list has only ids of this arena, whose state words are initialised.
+                unsafe { self.get(id).as_ref() }.make_dormant();
+                let (chunk, index) = locate(id);
+                dormant.by_chunk[chunk].park(index, (FIRST_CHUNK << chunk) as usize);
+            }
+        }
+
+        // 2. Discard their memory.
+        for (chunk, reserve) in dormant.by_chunk.iter().enumerate() {
+            let Some(items) = self.items(chunk) else { continue };
+            let name_words = |index, words: &mut Words<'a>| {
+                let id = id_at(chunk, index);
+                // SAFETY: a shrinker has popped this id, and shrinkers come one after the other.
+                unsafe { self.get(id).as_ref() }.name_word(words);
+                name_content(id, words);
+            };
+            // SAFETY: this thread has the turn. By the contract, other threads access only the state word of a dormant
+            // cell. That is atomic and zero already, and none of their CASes expects zero.
+            unsafe { reserve.discard(items, &name_words) };
+        }
+    }
+
+    /// Returns the heap memory in use, without the cells that were never used or were given back.
+    #[inline]
+    pub(in crate::sessions) fn bytes(&self) -> usize {
+        let mut kept = self.used() as usize * self.layout.size()
+            + size_of_val(&*self.free)
+            + self.eras.bytes();
+        let Some(dormant) = self.dormant.get() else { return kept };
+        kept += size_of::<Dormant>();
+        for (chunk, reserve) in dormant.by_chunk.iter().enumerate() {
+            let discarded = self.items(chunk).map_or(0, |items| reserve.discarded_bytes(items));
+            // The arena may have grown and shrunk since its count was read.
+            kept = kept.saturating_sub(discarded) + reserve.own_bytes();
+        }
+        kept
+    }
+
+    #[inline]
+    fn is_worth_shrinking(&self, in_use: u64) -> bool {
+        let used = self.used();
+        let unused = used.saturating_sub(in_use);
+        let unused_pages = unused * self.layout.size() as u64 / os_page() as u64;
+        unused >= used / UNUSED_SHARE_MIN && unused_pages >= UNUSED_PAGES_MIN
+    }
+
+    /// Returns the number of cells that were ever used.
+    #[inline]
+    pub(in crate::sessions) fn used(&self) -> u64 {
+        // Relaxed: no access to a cell depends on it.
+        self.used.load(Ordering::Relaxed)
+    }
+
+    /// Returns the memory of a chunk, if it is allocated.
+    #[inline]
+    fn items(&self, chunk: usize) -> Option<Items> {
+        // Relaxed: the memory is accessed only for cells that a shrinker has popped, and a pop acquires their chunk.
+        let start = NonNull::new(self.chunks[chunk].load(Ordering::Relaxed))?;
+        let len = (FIRST_CHUNK << chunk) as usize;
+        Some(Items { start, item_bytes: self.layout.size(), len, spare_bytes: 0 })
+    }
+}
