@@ -158,7 +158,7 @@ fn one_sweep_reports_the_leases_of_split_pages_in_the_order_of_their_deadlines()
         scene.hold_for(id..id + 1, TICK * (1 + id as u32));
     }
     scene.table.clock().advance(TERM);
-    assert_eq!(scene.table.sweep(32).unwrap().expired as u64, HELD);
+    assert_eq!(scene.table.sweep(32).unwrap().expired, HELD);
     let reported = Vec::from_iter(received(&mut ends).iter().map(|ended| ended.key.id));
     assert_eq!(reported, Vec::from_iter(0..HELD));
 }

@@ -140,10 +140,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             BeforeInsertion::SplitIfHalfFull => shard.would_split(page, &self.ctx(now(), pinned)),
         };
         if is_replaced {
-            // A full table may reject the key, and must not split a page for it.
-            if !self.capacity.is_full() {
-                shard.make_room(page, &self.ctx(self.clock.now(), pinned));
-            }
+            shard.make_room_early(page, &self.ctx(self.clock.now(), pinned));
             return None;
         }
         let free = miss.free.filter(|_| !seen.is_frozen() && !miss.is_worn)?;

@@ -172,6 +172,15 @@ where
         }
     }
 
+    /// Replaces a page that still has free slots. A full table does not, as it may reject the key, and must not grow for it.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn make_room_early<S: BuildHasher>(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>) {
+        if !ctx.capacity.is_full() {
+            self.make_room(page, ctx);
+        }
+    }
+
     /// Takes steps 3 to 5 for a caller that has taken steps 1 and 2 and cloned the key, without running the key's code.
     /// Returns `None` if anything interferes: the caller continues with [`find_or_insert`](Self::find_or_insert).
     #[cfg_attr(not(debug_assertions), inline(always))]
