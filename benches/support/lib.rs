@@ -1,6 +1,7 @@
 //! The peers and the workloads that the benches share.
 
 pub mod actors;
+pub mod bursts;
 pub mod cpus;
 pub mod handover;
 pub mod heaps;
