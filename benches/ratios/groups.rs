@@ -13,9 +13,9 @@ use crate::large::pairs;
 use crate::measure::Pace;
 use crate::report::Report;
 use crate::{
-    actors, busy, calls, cells, claims, convoy, growth, handover, held, lapse, lasting, million,
-    observed, one_off, permits, pool, requests, runner, session_values, tail, transfers, turnover,
-    values,
+    actors, bursts, busy, calls, cells, claims, convoy, growth, handover, held, lapse, lasting,
+    million, observed, one_off, permits, pool, requests, runner, session_values, tail, transfers,
+    turnover, values,
 };
 
 /// Tells a child process the file of its group. It has the arguments of its parent.
@@ -72,6 +72,7 @@ pub(crate) const GROUPS: &[Group] = &[
     Group::plain("keyed/footprint.rs", footprint::footprint),
     Group::plain("turnover.rs", |report, _| turnover::turnover(report))
         .with_table_in("turnover_table_"),
+    Group::plain("bursts.rs", bursts::bursts).with_table_in("burst_table_"),
 ];
 
 /// What the process of a group has printed.

@@ -5,6 +5,7 @@
 //! because of a ratio.
 
 mod actors;
+mod bursts;
 mod busy;
 mod calls;
 mod cells;
@@ -204,6 +205,7 @@ impl Options {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
+    bursts::run_if_child();
     lapse::run_if_child();
     let options = Options::from_arguments()?;
     let traces = options.read_traces()?;

@@ -19,6 +19,8 @@ pub(crate) struct Pace {
     pub(crate) repetitions: usize,
     /// The number of one-off keys after which memory is measured.
     pub(crate) one_off_keys: u64,
+    /// The number of keys in a burst.
+    pub(crate) burst_keys: u64,
     /// How often each entry of an aged store is replaced before the timing starts.
     pub(crate) turnovers: u64,
     /// The number of requests that are replayed from the start of a trace.
@@ -40,6 +42,7 @@ impl Pace {
         part: Duration::from_millis(3),
         repetitions: 21,
         one_off_keys: 30_000_000,
+        burst_keys: 1_000_000,
         turnovers: 128,
         replayed: 600_000,
         guarded: 200_000,
@@ -67,6 +70,7 @@ impl Pace {
         part: Duration::from_millis(2),
         repetitions: 3,
         one_off_keys: 3_000_000,
+        burst_keys: 50_000,
         turnovers: 4,
         replayed: 60_000,
         guarded: 20_000,

@@ -162,6 +162,7 @@ impl Comparison {
             // These are sizes and counts, or have no baseline.
             Field::OursBytes
             | Field::BaselineBytes
+            | Field::Mebibytes
             | Field::Amount
             | Field::Lost
             | Field::Stalls

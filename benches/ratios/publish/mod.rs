@@ -4,6 +4,7 @@
 //! replaced, so change its words in [`tables`] or [`passages`]. `--publish --only no_cell` then rewrites the pages without
 //! measuring.
 
+mod bursts;
 pub(crate) mod chart;
 pub(crate) mod losses;
 mod median;
@@ -17,7 +18,7 @@ use self::results::{Field, Results};
 use crate::{load, path, save};
 
 pub(crate) const README: Page =
-    Page { file: "README.md", tables: &[], passages: &[passages::SUMMARY] };
+    Page { file: "README.md", tables: &[], passages: &[passages::SUMMARY, bursts::SENTENCE] };
 const PERFORMANCE: Page = Page {
     file: "docs/performance.md",
     tables: tables::PERFORMANCE,
@@ -29,7 +30,7 @@ const BENCHES: Page = Page {
     passages: &[passages::RUN, passages::EXCLUSIONS],
 };
 const OPERATIONS: Page =
-    Page { file: "docs/operations.md", tables: &[tables::TURNOVER], passages: &[] };
+    Page { file: "docs/operations.md", tables: &[tables::TURNOVER, bursts::TABLE], passages: &[] };
 pub(crate) const MANUAL: &[Page] = &[README, PERFORMANCE, BENCHES, OPERATIONS];
 
 /// Returns the names of the cells that a run measures for these pages and the chart.

@@ -180,6 +180,7 @@ pub(super) enum Field {
     Ratio,
     OursBytes,
     BaselineBytes,
+    Mebibytes,
     P50,
     P999,
     Max,
@@ -202,6 +203,7 @@ impl Field {
             Self::Ratio => "ratio",
             Self::OursBytes => "ours_bytes",
             Self::BaselineBytes => "ref_bytes",
+            Self::Mebibytes => "mib",
             Self::P50 => "p50_ns",
             Self::P999 => "p999_ns",
             Self::Max => "max_ns",
@@ -229,7 +231,10 @@ impl Field {
             Self::BlockedTerms => format!("{value:.1} TTLs"),
             Self::Lost | Self::Stalls | Self::Requests => grouped(value as usize),
             Self::Amount if 0.0 < value && value < 1.0 => format!("{value:.3}"),
-            Self::Amount | Self::OursBytes | Self::BaselineBytes => format!("{value:.0}"),
+            Self::Mebibytes if value < 9.95 => format!("{value:.1}"),
+            Self::Amount | Self::OursBytes | Self::BaselineBytes | Self::Mebibytes => {
+                format!("{value:.0}")
+            }
         }
     }
 }
