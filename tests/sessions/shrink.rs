@@ -179,8 +179,8 @@ fn a_key_that_panics_in_a_shrink_loses_no_session_and_stops_no_expiry() {
 /// A walk reads the clock once for each page. The page after the stall can begin before its cursor.
 #[test]
 fn walks_see_each_session_once_beside_a_shrink() {
-    let walks: [fn(&Sessions<u64, u64>) -> usize; 3] =
-        [Sessions::len, |it| it.keys().len(), |it| it.list(|_, _| ()).len()];
+    type Count = fn(&Sessions<u64, u64>) -> usize;
+    let walks: [Count; 3] = [Sessions::len, |it| it.keys().len(), |it| it.list(|_, _| ()).len()];
     for (walk, nth) in walks.into_iter().flat_map(|walk| [2, 7, 21].map(|nth| (walk, nth))) {
         let clock = Stalling(ManualClock::new());
         let sessions = Sessions::<u64, u64>::builder().clock(clock).sweep_by_hand().build();

@@ -1,33 +1,22 @@
 //! Gives the memory of free cells back to the OS, and finds those cells again before the arena grows.
 //!
-//! The shrinker pops a cell as any inserter does, makes it [dormant](CellState::make_dormant), and parks it in the
-//! [`Reserve`] of its chunk. "Giving cells back" in `docs/internals/sessions.md` shows that this is sound.
+//! The shrinker pops a cell as any inserter does, makes it dormant, and parks it in the
+//! reserve of its chunk. "Giving cells back" in `docs/internals/sessions.md` shows that this is sound.
 //!
 //! All of it is `#[inline]`, so that the library does not compile it.
 
 use core::ptr::NonNull;
 
-use super::{CHUNKS, Cells, FIRST_CHUNK, RUN, locate};
+use super::{Cells, Dormant, FIRST_CHUNK, RUN, locate};
 use crate::mem::discard::simulated::Words;
 use crate::mem::discard::{IS_SUPPORTED, Items, os_page};
-use crate::mem::reserve::Reserve;
-#[cfg(doc)]
-use crate::sessions::state::CellState;
 use crate::sync::atomic::Ordering;
 use crate::table::engine::bound::ValueId;
-use crate::threads::sole::SoleFlag;
 
 /// A shrink leaves the cells alone unless one in so many is unused, and the unused ones would fill so many OS pages.
 /// Otherwise the bitmaps are likely to take more memory than they give back.
 const UNUSED_SHARE_MIN: u64 = 8;
 const UNUSED_PAGES_MIN: u64 = if cfg!(fuzzing) { 0 } else { 4 };
-
-/// The dormant cells of an arena. The first shrink that is worthwhile allocates this.
-#[derive(Default)]
-pub(super) struct Dormant {
-    by_chunk: [Reserve; CHUNKS],
-    shrinker: SoleFlag,
-}
 
 /// Returns the cell at an index of a chunk. It is the inverse of [`locate`].
 #[inline]
