@@ -255,12 +255,12 @@ impl Comparison {
             phrase += &format!(" (maximum: {ours} vs {theirs})");
         }
         // The run with the median ratio can have the most extreme times.
-        if let Source::Cell(cell) = &self.source {
-            if results.runs(cell) > 1 {
-                let [ours, theirs] =
-                    [Field::Ours, Field::Baseline].map(|field| results.show_range(cell, field));
-                phrase += &format!(" (over all runs: {ours} vs {theirs})");
-            }
+        if let Source::Cell(cell) = &self.source
+            && results.runs(cell) > 1
+        {
+            let [ours, theirs] =
+                [Field::Ours, Field::Baseline].map(|field| results.show_range(cell, field));
+            phrase += &format!(" (over all runs: {ours} vs {theirs})");
         }
         phrase
     }
