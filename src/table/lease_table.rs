@@ -487,6 +487,8 @@ impl<'t, K: Key, S: BuildHasher, C: Clock> LeaseGuard<'t, K, S, C> {
 }
 
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod shrink_tests;
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod sparse_tests;
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod start_tests;

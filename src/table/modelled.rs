@@ -11,6 +11,8 @@ use crate::table::expiry::schedule::Schedule;
 use crate::table::grant::Grant;
 use crate::table::lease_table::LeaseTable;
 use crate::table::store::hash::{Hash, Seeded};
+use crate::table::store::hash_range::HashRange;
+use crate::table::store::memory::arena::release::ChunkMap;
 use crate::table::store::page::Page;
 use crate::table::store::word::{DEADLINE_MAX, TAG_MASK};
 use crate::table::waiting::waiters::Request;
@@ -79,6 +81,41 @@ impl<K: Key, S: BuildHasher, C> LeaseTable<K, S, C> {
         let hash = Hash::of(&engine.hasher, key);
         let page = engine.page(hash, &pinned);
         engine.shard(hash).replace_page(page, &engine.ctx(engine.clock.now(), &pinned));
+    }
+
+    /// Tries to merge the page of a key with its buddy. Returns whether it did.
+    #[doc(hidden)]
+    pub fn merge_beside(&self, key: &K) -> bool
+    where
+        C: crate::clock::Clock,
+    {
+        let hash = Hash::of(&self.engine.hasher, key);
+        let range = self.engine.page(hash, &self.engine.pin()).hash_range();
+        range.depth > 0
+            && self.engine.shrinker().merge(HashRange::new(
+                range.shard,
+                range.prefix,
+                range.depth - 1,
+            ))
+    }
+
+    /// Parks the spare pages, as a shrinker does. Returns whether `page` is parked now.
+    #[doc(hidden)]
+    pub fn park_spare_pages(&self, page: usize) -> bool
+    where
+        C: crate::clock::Clock,
+    {
+        self.engine.shrinker().park();
+        ChunkMap::new(&self.engine.arena.0).is_parked(page)
+    }
+
+    /// Discards the parked pages, as a shrinker does.
+    #[doc(hidden)]
+    pub fn discard_parked_pages(&self)
+    where
+        C: crate::clock::Clock,
+    {
+        self.engine.shrinker().discard();
     }
 
     /// Uses up the ticks of a key's page, so that the page must restart before its next life.

@@ -194,3 +194,37 @@ impl<T> PerProcess<T> {
         if first.process == process() { &first.value } else { first.child.get_or_init(init) }
     }
 }
+
+#[cfg(all(test, target_os = "linux", not(any(miri, leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_child_inherits_no_guarded_work_half_done() {
+        static STEPS: AtomicU64 = AtomicU64::new(0);
+        let worker = std::thread::spawn(|| {
+            let _no_fork = NoFork::begin();
+            // Relaxed, both: the mutex orders them before the fork.
+            STEPS.store(1, Ordering::Relaxed);
+            std::thread::sleep(Duration::from_millis(50));
+            STEPS.store(2, Ordering::Relaxed);
+        });
+        // Relaxed: as above.
+        let steps = || STEPS.load(Ordering::Relaxed) as i32;
+        while steps() == 0 {
+            std::thread::yield_now();
+        }
+        let mut status = 0;
+        // SAFETY: the child only takes the mutex that the fork has unlocked, and exits. The parent waits for it once.
+        unsafe {
+            let child = libc::fork();
+            if child == 0 {
+                drop(NoFork::begin());
+                libc::_exit(steps());
+            }
+            assert_eq!(libc::waitpid(child, &raw mut status, 0), child);
+        }
+        assert_eq!(libc::WEXITSTATUS(status), 2);
+        worker.join().unwrap();
+    }
+}

@@ -146,11 +146,9 @@ fn inserts_find_the_cells_that_a_stalled_shrinker_has_popped() {
     at_each_load(|stall| {
         let values = Rc::new(ValuesModel::new(3));
         let other = values.clone();
-        let rival = stall.spawn_late(move || ['a', 'b'].map(|value| (other.insert(value), value)));
+        let join = stall.interrupt(move || ['a', 'b'].map(|value| (other.insert(value), value)));
         values.shrink();
-        // Cancel a stall that was not reached.
-        stall_after_loads(usize::MAX, Box::new(|| ()));
-        let Some(sessions) = rival.take() else { return };
+        let sessions = join();
         // The arena grows only during the discard, which withholds all three cells as one batch.
         assert!(matches!(values.used(), 3 | 5), "{} cells", values.used());
         assert_intact(&values, &sessions);

@@ -51,19 +51,26 @@ impl Stall {
         rival
     }
 
-    /// Like [`spawn`](Self::spawn), but the thread starts at the stall. So it sees all that the operation has stored.
-    pub(crate) fn spawn_late<T: 'static>(
+    /// Like [`spawn`](Self::spawn), but the rival sees all that the operation has stored. That leaves one execution for
+    /// each stall, which suits long operations.
+    pub(crate) fn interrupt<T: 'static>(
         self,
         run: impl FnOnce() -> T + 'static,
-    ) -> Rc<Cell<Option<T>>> {
+    ) -> impl FnOnce() -> T {
+        let pending = Rc::new(Cell::new(Some(run)));
         let result = Rc::new(Cell::new(None));
         let stored = result.clone();
+        let finish = move || pending.take().map(|run| thread::spawn(run).join().unwrap());
+        let during_stall = finish.clone();
         let wait = move || {
             self.is_reached.store(true, Relaxed);
-            stored.set(Some(thread::spawn(run).join().unwrap()));
+            stored.set(during_stall());
         };
         stall_after_loads(self.loads, Box::new(wait));
-        result
+        move || {
+            stall_after_loads(usize::MAX, Box::new(|| ()));
+            finish().or(result.take()).unwrap()
+        }
     }
 }
 

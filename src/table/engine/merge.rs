@@ -24,7 +24,7 @@ use crate::table::store::page::{Page, SLOTS, SPARSE_KEYS_MAX};
 use crate::table::store::successors::{Outcome, Succession, Verdict};
 
 /// The context of a shrinker, which has no hasher.
-pub(super) type ShrinkCtx<'a, K> = Ctx<'a, K, ()>;
+pub(crate) type ShrinkCtx<'a, K> = Ctx<'a, K, ()>;
 
 /// A frozen page, and what is copied of it.
 struct Source<'a, K> {
@@ -84,6 +84,16 @@ impl<K: Key> Shard<K> {
         Some(keys)
     }
 
+    /// Merges two pages, as a thread does that is suspended when it has moved the entries of the lower half.
+    #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle, leasehold_tiny))))]
+    pub(crate) fn merge_halfway(&self, range: HashRange, ctx: &ShrinkCtx<'_, K>) {
+        let (low, high) = range.halves();
+        let pages = [low, high].map(|half| self.directory.page(half.prefix, ctx.pinned));
+        pages.into_iter().for_each(Page::freeze);
+        self.try_commit_merge(pages, range, ctx).expect("the pages are sparse");
+        self.directory.advance(low, &self.due_pages, ctx.pinned);
+    }
+
     /// Builds the merged page of two frozen ones and publishes it. Returns its number of keys, or `None` if the merge is off.
     fn try_commit_merge(
         &self,
@@ -103,8 +113,10 @@ impl<K: Key> Shard<K> {
         // 3. Propose the draft to both pages. Another thread can only abort the merge, so the commit follows both proposals.
         let outcome = Arc::new(Outcome::default());
         let merged = ptr::from_ref(draft.page()).cast();
-        let propose =
-            |page: &Page<K>| page.try_store(Succession::proposed(merged, outcome.clone()));
+        let propose = |page: &Page<K>| {
+            page.successors(ctx.pinned).is_none()
+                && page.try_store(Succession::proposed(merged, outcome.clone()))
+        };
         let wish =
             if pages.into_iter().all(propose) { Verdict::Committed } else { Verdict::Aborted };
         if outcome.decide(wish) == Verdict::Aborted {
@@ -146,12 +158,7 @@ impl<K: Key> Shard<K> {
         memory: Option<Blank<'a, K>>,
         ctx: &ShrinkCtx<'_, K>,
     ) -> Blank<'a, K> {
-        // The window is extended once for all deadlines, as its end depends on its beginning.
-        let mut window = ctx.window();
-        let deadlines = sources.iter().filter_map(|source| source.plan.deadlines);
-        if let Some((earliest, latest)) = deadlines.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1))) {
-            window = window.covering_from(earliest).covering_until(latest);
-        }
+        let window = ctx.window().covering_all(sources.iter().filter_map(|it| it.plan.deadlines));
         let draft = match memory.and_then(|blank| blank.begin(window, range)) {
             Some(draft) => draft,
             None => self.arena.take(window, range, ctx.stripes, ctx.pinned),

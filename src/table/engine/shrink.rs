@@ -9,6 +9,8 @@
 //! One thread at a time does this. It has two pages or one batch of spare ones in hand, so a stall or a panic withholds
 //! little, and a later call continues from whatever it has left.
 
+#[cfg(leasehold_loom)]
+mod modelled;
 mod schedule;
 
 use crossbeam_utils::CachePadded;
@@ -235,7 +237,7 @@ impl<K: Key> Shrinker<'_, K> {
     }
 
     /// Reads the clock, and makes the context of one step.
-    fn ctx<'a>(&'a self, pinned: &'a Pinned) -> ShrinkCtx<'a, K> {
+    pub(crate) fn ctx<'a>(&'a self, pinned: &'a Pinned) -> ShrinkCtx<'a, K> {
         let Self { limits, capacity, admission, stripes, events, clock, .. } = *self;
         let hasher = &Seeded { inner: (), seed: 0 };
         ShrinkCtx {

@@ -12,28 +12,28 @@ use crate::table::lease_table::LeaseTable;
 use crate::table::store::page::{SLOTS, SPARSE_KEYS_MAX};
 use crate::table::store::steps::steps_of;
 
-type Table = LeaseTable<u64, DefaultHashBuilder, ManualClock>;
+pub(super) type Table = LeaseTable<u64, DefaultHashBuilder, ManualClock>;
 
 const TERM: Duration = Duration::from_secs(60);
 const HALF: u64 = SPARSE_KEYS_MAX as u64;
 
-fn builder() -> Builder<u64, DefaultHashBuilder, ManualClock> {
+pub(super) fn builder() -> Builder<u64, DefaultHashBuilder, ManualClock> {
     LeaseTable::builder().clock(ManualClock::new()).sweep_by_hand().shards(1)
 }
 
-fn hold(table: &Table, keys: Range<u64>) {
+pub(super) fn hold(table: &Table, keys: Range<u64>) {
     for key in keys {
         table.try_acquire(&key, HolderId::new(1).unwrap(), TERM).unwrap().into_grant();
     }
 }
 
-fn use_once(table: &Table, keys: Range<u64>) {
+pub(super) fn use_once(table: &Table, keys: Range<u64>) {
     for key in keys {
         drop(table.try_acquire(&key, HolderId::new(1).unwrap(), TERM).unwrap());
     }
 }
 
-fn pages(table: &Table) -> usize {
+pub(super) fn pages(table: &Table) -> usize {
     table.engine().shards.iter().map(|shard| shard.page_count() as usize).sum()
 }
 

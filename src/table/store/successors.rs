@@ -45,14 +45,18 @@ const UNDECIDED: u64 = 0;
 impl Outcome {
     /// Stores `wish` unless the merge is decided already. Returns the decision.
     pub(crate) fn decide(&self, wish: Verdict) -> Verdict {
-        // Release: a thread that finds the merge committed finds the proposals of both pages, so it cannot retire the merged
-        // page while an entry leads there. Relaxed on failure: the caller acts only after `is_committed`.
-        match self.0.compare_exchange(UNDECIDED, wish as u64, Ordering::Release, Ordering::Relaxed)
-        {
-            Ok(_) => wish,
-            Err(found) if found == Verdict::Committed as u64 => Verdict::Committed,
-            Err(_) => Verdict::Aborted,
+        // Relaxed: the caller acts on a commit only after `is_committed`.
+        let mut found = self.0.load(Ordering::Relaxed);
+        if found == UNDECIDED {
+            // Release: a thread that finds the merge committed finds the proposals of both pages, so it cannot retire the
+            // merged page while an entry leads there. Relaxed on failure: as for the load.
+            match self.0.compare_exchange(found, wish as u64, Ordering::Release, Ordering::Relaxed)
+            {
+                Ok(_) => return wish,
+                Err(first) => found = first,
+            }
         }
+        if found == Verdict::Committed as u64 { Verdict::Committed } else { Verdict::Aborted }
     }
 
     fn is_committed(&self) -> bool {

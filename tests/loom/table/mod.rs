@@ -5,12 +5,14 @@
 //! outcomes were reached. Run with `RUSTFLAGS="--cfg leasehold_loom"`, in release.
 
 mod by_key;
+mod discards;
 mod drafts;
 mod frozen;
 mod hand_overs;
 mod hazards;
 mod leases;
 mod linked;
+mod merges;
 mod new_keys;
 mod orphans;
 mod page_lives;

@@ -3,10 +3,12 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use leasehold::Zeroing;
 use leasehold::clock::ManualClock;
 use leasehold::table::Grant;
 use loom::thread;
 
+use super::discards::{FLOOR_ONLY, discard};
 use crate::support::{Peek, Racer, TERM, Table, explore, holder, keys_at, table};
 
 /// An insertion without a pin has fewer loads than this.
@@ -76,6 +78,23 @@ fn new_key_against_its_insertion() {
 fn new_key_against_another_life() {
     stall_insertion(neighbours()[0], with_a_neighbour, |table| {
         table.evict_beside(&0);
+        table.evict_beside(&0);
+    });
+}
+
+/// A page of zeros looks open and empty, and has the range of the whole shard.
+#[test]
+fn new_key_against_a_discard() {
+    fn replace_and_discard(table: &Table, zeroing: Zeroing) {
+        let page = table.place_of(&0).page;
+        table.evict_beside(&0);
+        discard(table, page, zeroing);
+    }
+    let [key, _] = neighbours();
+    stall_insertion(key, with_a_neighbour, |table| replace_and_discard(table, Zeroing::ALL));
+    stall_insertion(key, with_a_neighbour, |table| replace_and_discard(table, FLOOR_ONLY));
+    stall_insertion(key, with_a_neighbour, |table| {
+        replace_and_discard(table, Zeroing::ALL);
         table.evict_beside(&0);
     });
 }

@@ -2,6 +2,7 @@
 //!
 //! The models run for a first peek and for a repeated one, with an integer and with a key that needs a linked peek.
 //! Every execution restarts the page: during the stall, or else once the hazard pointer that held it back has moved.
+//! They also run with a shrinker in place of the wear, which discards the page and may leave it as zeros.
 
 use std::borrow::Borrow;
 use std::cell::Cell;
@@ -14,9 +15,10 @@ use std::time::Duration;
 
 use leasehold::clock::ManualClock;
 use leasehold::table::{Causes, LeaseGuard, LeaseTable, Revoke, TryAcquireError};
-use leasehold::{IntoKey, Leases, Token};
+use leasehold::{IntoKey, Leases, Token, Zeroing};
 use loom::thread;
 
+use super::discards::{FLOOR_ONLY, SLOTS_ONLY, discard};
 use crate::owned::Owning;
 use crate::stalls::at_each_load;
 use crate::support::{
@@ -43,6 +45,35 @@ enum Before {
     Linked,
     /// A linked peek has announced the page, and has failed to confirm it.
     FailedLink,
+}
+
+/// What becomes of the page during the stall.
+#[derive(Clone, Copy)]
+enum Fate {
+    /// It wears out, restarts, and is used again.
+    Worn,
+    /// A shrinker discards it, and it is used again.
+    Revived,
+    /// A shrinker discards it, and these words become zeros.
+    Zeroed(Zeroing),
+}
+
+impl Fate {
+    /// Replaces the only page, which is `first`. Returns whether that has restarted.
+    fn befall<K: AnyKey>(self, table: &Table<K>, key: K, first: usize) -> bool {
+        let zeroing = match self {
+            Self::Worn => return restart(table, key, first),
+            Self::Revived => Zeroing::ALL,
+            Self::Zeroed(zeroing) => zeroing,
+        };
+        table.evict_beside(&key);
+        let is_discarded = discard(table, first, zeroing);
+        if is_discarded && matches!(self, Self::Revived) {
+            table.evict_beside(&key);
+            assert_eq!(table.place_of(&key).page, first, "the lowest page comes back first");
+        }
+        is_discarded
+    }
 }
 
 /// A table whose first page has the key `old`.
@@ -85,17 +116,25 @@ macro_rules! each_key_against_restart {
 fn against_restart<K: AnyKey>(word: Word, operation: fn(Scene<'_, K>)) {
     for peek in Peek::BOTH {
         stall_at_each_load(word, Before::Plain(peek), operation);
+        stall_for_fate(Fate::Revived, word, Before::Plain(peek), operation);
+    }
+    for zeroing in [FLOOR_ONLY, SLOTS_ONLY] {
+        stall_for_fate(Fate::Zeroed(zeroing), word, Before::Plain(Peek::First), operation);
     }
 }
 
 /// Stalls `operation` after each of its loads in turn, and checks that it leaves the new key alone.
 fn stall_at_each_load<K: AnyKey>(word: Word, before: Before, operation: fn(Scene<'_, K>)) {
+    stall_for_fate(Fate::Worn, word, before, operation);
+}
+
+fn stall_for_fate<K: AnyKey>(fate: Fate, word: Word, before: Before, operation: fn(Scene<'_, K>)) {
     leasehold::fence_hazard_pointers();
     let has_restarted = Arc::new(AtomicBool::new(false));
     for loads in 0..LOADS_MAX {
         let has_restarted = has_restarted.clone();
         explore(0, &["unharmed"], move |outcomes| {
-            has_restarted.fetch_or(stall_once(word, before, operation, loads), Relaxed);
+            has_restarted.fetch_or(stall_once(fate, word, before, operation, loads), Relaxed);
             outcomes.reach("unharmed");
         });
     }
@@ -105,6 +144,7 @@ fn stall_at_each_load<K: AnyKey>(word: Word, before: Before, operation: fn(Scene
 
 /// Runs one execution. Returns whether the page restarted during the stall.
 fn stall_once<K: AnyKey>(
+    fate: Fate,
     word: Word,
     before: Before,
     operation: fn(Scene<'_, K>),
@@ -132,7 +172,7 @@ fn stall_once<K: AnyKey>(
             if word == Word::Held {
                 _ = other.revoke(&old, Revoke::Now);
             }
-            let is_restarted = restart(&other, new, page);
+            let is_restarted = fate.befall(&other, new, page);
             let lease = other.try_acquire(&new, holder(2), TERM).unwrap();
             if word != Word::Released {
                 lease.into_grant();
@@ -158,7 +198,7 @@ fn stall_once<K: AnyKey>(
     }
     let remaining = table.inspect(&new).map(|lease| lease.remaining);
     assert_eq!(remaining, (word != Word::Released).then_some(TERM), "the new key's lease");
-    if is_restarted.get() == Some(false) {
+    if is_restarted.get() == Some(false) && matches!(fate, Fate::Worn) {
         assert_restarts_without_the_peek(&table, new, page);
     }
     is_restarted.get() == Some(true)

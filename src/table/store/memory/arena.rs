@@ -76,6 +76,15 @@ impl TickWindow {
         Self { now, max_term, ..self }
     }
 
+    /// Returns the window, extended for the earliest and the latest deadlines of several pages. It is extended only once,
+    /// as the room for its end depends on its beginning.
+    pub(crate) fn covering_all(self, deadlines: impl Iterator<Item = (u64, u64)>) -> Self {
+        match deadlines.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1))) {
+            Some((earliest, latest)) => self.covering_from(earliest).covering_until(latest),
+            None => self,
+        }
+    }
+
     /// Returns the highest floor at which a life can begin.
     fn floor_max(self) -> u64 {
         let floor = TICK_MAX - self.max_term - self.reach - MARGIN;
@@ -589,9 +598,11 @@ mod tests {
         for now in [0, 1 << 40, u64::MAX >> 8] {
             let window = TickWindow { now, reach: 8, max_term: 1_000, restarts: false };
             for latest in [0, now, now + 1_000, now + TICK_MAX, u64::MAX] {
-                let covering = window.covering_from(0).covering_until(latest);
-                assert!(covering.floor_max() >= 2 * TICK_SLACK, "{covering:?}");
-                assert!(covering.now + covering.max_term >= latest, "{covering:?}");
+                let merged = window.covering_all([(latest, latest), (0, 0)].into_iter());
+                for covering in [window.covering_from(0).covering_until(latest), merged] {
+                    assert!(covering.floor_max() >= 2 * TICK_SLACK, "{covering:?}");
+                    assert!(covering.now + covering.max_term >= latest, "{covering:?}");
+                }
             }
         }
     }

@@ -50,6 +50,14 @@ impl<'a, K> ChunkMap<'a, K> {
         chunk.pages_before() + index
     }
 
+    /// Returns whether the page with an address is in a reserve.
+    #[cfg(leasehold_loom)]
+    pub(crate) fn is_parked(&self, page: usize) -> bool {
+        let page = NonNull::new(core::ptr::without_provenance_mut(page));
+        page.and_then(|page| self.try_locate(page))
+            .is_some_and(|(chunk, at)| chunk.reserve.contains(at))
+    }
+
     /// Returns the chunk of a page of the arena, and its index there.
     fn locate(&mut self, page: NonNull<Page<K>>) -> (&'a Chunk<K>, usize) {
         if let Some(found) = self.try_locate(page) {
