@@ -42,7 +42,7 @@ fn exercise(table: &Table<Odd>, clock: &ManualClock, census: &Arc<Census>, kept:
 }
 
 /// Makes the `n`th call of `op` from now on panic, once. The flag shows whether it did.
-fn panic_at(census: &Census, op: Op, n: u64) -> Arc<AtomicBool> {
+pub(crate) fn panic_at(census: &Census, op: Op, n: u64) -> Arc<AtomicBool> {
     let happened = Arc::new(AtomicBool::new(false));
     let (calls, flag) = (AtomicU64::new(0), happened.clone());
     census.plan(move |happens, _| {

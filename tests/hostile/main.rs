@@ -5,4 +5,5 @@ extern crate support;
 
 mod keys;
 mod payloads;
+mod shrinking;
 mod waiting;

@@ -33,6 +33,35 @@ fn leases_survive_the_replacement_of_their_page() {
     assert!(table.is_empty());
 }
 
+/// One thread keeps its stale handles in use, while the other merges their pages, zeroes them, and grows into them again.
+#[test]
+fn leases_survive_the_shrinking_of_their_table() {
+    fn race<K: leasehold::Key>(key: fn(u64) -> K) {
+        let table = LeaseTable::<K>::builder().small().events(Causes::ALL).build().unwrap();
+        let holder = HolderId::mint();
+        let acquire = |number| table.try_acquire(&key(number), holder, TERM).unwrap();
+        let lease = acquire(0);
+        let resource = table.resource(&key(1)).unwrap();
+        drop(Vec::from_iter((2..52).map(acquire)));
+        on_two_threads(|number| {
+            if number == 0 {
+                table.shrink_to_fit();
+                drop(Vec::from_iter((2..52).map(acquire)));
+                return table.shrink_to_fit();
+            }
+            for round in 0..20 {
+                lease.renew(TERM).unwrap();
+                drop(resource.try_acquire(holder, TERM).unwrap());
+                drop(acquire(100 + round));
+            }
+        });
+        table.shrink_to_fit();
+        assert_eq!((table.len(), lease.check()), (1, Ok(lease.token())));
+    }
+    race(|number| number);
+    race(|number| number.to_string());
+}
+
 /// A slot that has run out of stamps gets its page replaced. After a few rounds, the retired pages are reused.
 #[test]
 fn tokens_rise_while_pages_are_reused() {

@@ -18,6 +18,7 @@ mod processors;
 mod rosters;
 mod sessions;
 mod shared_sweeper;
+mod shrinking;
 #[cfg(not(any(leasehold_core_tests, leasehold_tiny)))]
 mod stacks;
 mod stopped_tasks;

@@ -24,6 +24,7 @@ mod receiving;
 mod recorded;
 mod regressions;
 mod revoking;
+mod shrinking;
 #[cfg(not(leasehold_tiny))]
 mod splits;
 mod stress;

@@ -105,6 +105,7 @@ impl<'t> Worker<'t> {
             60 => drop((self.table.iter().count(), self.table.waiting())),
             61 => drop(self.table.subscribe(1 + self.random.u64(..20) as usize)),
             62 => drop(self.table.sweep(1 + self.random.u64(..50) as usize)),
+            _ if self.random.u64(..4) == 0 => self.table.shrink_to_fit(),
             _ => std::thread::yield_now(),
         }
     }

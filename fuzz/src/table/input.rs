@@ -144,6 +144,7 @@ choice! {
             resolved: bool,
         },
         Walk,
+        Shrink,
         Time(Move),
         Sweep {
             budget: u8,

@@ -100,6 +100,7 @@ impl<'t, K: Subject> Play<'t, K> {
             Op::Revoke { key, grace, resolved } => self.revoke(key, grace, resolved),
             Op::Inspect { key, resolved } => self.inspect(key, resolved),
             Op::Walk => self.walk(),
+            Op::Shrink => self.table.shrink_to_fit(),
             Op::Time(by) => self.move_clock(by),
             Op::Sweep { budget } => drop(self.sweep(budget)),
             Op::SweepAll { budget } => self.sweep_all(budget),

@@ -67,6 +67,7 @@ choice! {
         AdvanceTo { key: u8, beyond: bool },
         GoBack { ticks: u8, far: bool },
         Sweep,
+        Shrink,
         Churn { count: u8 },
         Fill,
         Report,
@@ -159,6 +160,7 @@ impl Step {
             }
             Self::GoBack { ticks, far } => Op::StepBack { ticks: ticks.into(), far },
             Self::Sweep => Op::Sweep,
+            Self::Shrink => Op::Shrink,
             Self::Churn { count } => Op::Churn { count: 1 + u64::from(count) % SLOTS },
             Self::Fill => Op::Churn { count: SLOTS },
             Self::Report => Op::Report,

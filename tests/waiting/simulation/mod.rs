@@ -39,6 +39,7 @@ fn choose(rng: &mut Rng, keys: usize, (futures, leases): (usize, usize)) -> Op {
         (36, _) => Op::Advance { ticks },
         (37 | 38, _) => Op::AdvanceTo { key, beyond: rng.u64(..2) },
         (39, _) if rng.one_in(4) => Op::Churn { count: SLOTS },
+        (39, _) if rng.one_in(3) => Op::Shrink,
         (40, _) if rng.one_in(20) => Op::Close,
         (40, _) => Op::StepBack { ticks, far: rng.one_in(2) },
         (41, _) => Op::Report,

@@ -106,6 +106,7 @@ pub(crate) enum Op {
         far: bool,
     },
     Sweep,
+    Shrink,
     /// Acquires and releases this number of new resources.
     Churn {
         count: u64,
@@ -214,6 +215,7 @@ impl<'t> Simulation<'t> {
             }
             Op::StepBack { ticks, far } => self.step_back(ticks, far),
             Op::Sweep => self.sweep(),
+            Op::Shrink => self.table.shrink_to_fit(),
             Op::Churn { count } => self.churn(count),
             Op::Report => self.report(),
             Op::Close => {

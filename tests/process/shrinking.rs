@@ -1,0 +1,130 @@
+//! What the OS sees of a table that shrinks. Each test has its own process, as it measures all memory of that.
+#![cfg(all(target_os = "linux", not(leasehold_tiny)))]
+
+use std::fs;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use super::fork::succeeds_in_child;
+use super::huge_pages::bytes_with_flag;
+use crate::support::own_process;
+use crate::support::table::*;
+use crate::support::threads::spawn_in;
+use leasehold::clock::ManualClock;
+
+const MIB: usize = 1 << 20;
+/// Some fifteen megabytes, so that several chunks are huge pages.
+const BURST: u64 = 300_000;
+
+/// Holds all keys, and then releases those from `kept` on. It keeps no handles, which would count as resident.
+fn burst(table: &Table, keys: u64, kept: u64) {
+    for key in 0..keys {
+        _ = table.try_acquire(&key, holder(1), HOUR).map(|lease| lease.into_grant());
+    }
+    for key in kept..keys {
+        table.release_by_key(&key, table.inspect(&key).unwrap().token).unwrap();
+    }
+}
+
+fn resident() -> usize {
+    let rollup = fs::read_to_string("/proc/self/smaps_rollup").unwrap();
+    let line = rollup.lines().find(|line| line.starts_with("Anonymous:")).unwrap();
+    line.split_whitespace().nth(1).unwrap().parse::<usize>().unwrap() << 10
+}
+
+fn page_faults() -> i64 {
+    // SAFETY: zeroed memory is a valid `rusage`, which the call fills.
+    unsafe {
+        let mut usage: libc::rusage = std::mem::zeroed();
+        libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage);
+        usage.ru_minflt as _
+    }
+}
+
+#[test]
+fn the_os_gets_what_the_table_stops_counting_and_the_drop_touches_none_of_it() {
+    own_process!();
+    let table = build(&ManualClock::new(), |setup| setup.shards(8));
+    burst(&table, BURST, 30);
+    let (counted, measured) = (table.memory_bytes(), resident());
+    table.shrink_to_fit();
+    let freed = counted - table.memory_bytes();
+    assert!(freed > counted / 10 * 8, "{freed} of {counted} bytes");
+    // A sanitizer keeps the small blocks that the call frees.
+    assert!(measured - resident() > freed / 2, "{measured} before, {} after", resident());
+    let faults = page_faults();
+    drop(table);
+    // A sanitizer touches a byte for every eight that are freed.
+    assert!(
+        page_faults() - faults < (freed / 4096 / 2) as i64,
+        "{} faults",
+        page_faults() - faults
+    );
+}
+
+/// The kernel would otherwise fill the discarded ranges again within minutes.
+#[test]
+fn huge_pages_are_forbidden_in_discarded_chunks_until_these_are_used_again() {
+    own_process!();
+    let table = build(&ManualClock::new(), |setup| setup.shards(8));
+    let Some(forbidden) = bytes_with_flag("nh") else { return };
+    burst(&table, BURST / 10, 0);
+    table.shrink_to_fit();
+    assert_eq!(bytes_with_flag("nh"), Some(forbidden), "small chunks get no mappings of their own");
+    burst(&table, BURST, BURST);
+    let asked = bytes_with_flag("hg").unwrap();
+    assert!(asked >= 4 * MIB);
+    table.shrink_to_fit();
+    assert_eq!(bytes_with_flag("hg"), Some(asked), "there was nothing to give back");
+    burst(&table, BURST, 0);
+    table.shrink_to_fit();
+    assert_eq!(bytes_with_flag("hg"), Some(0));
+    assert!(bytes_with_flag("nh").unwrap() >= forbidden + asked + 4 * MIB);
+    burst(&table, BURST, BURST);
+    assert!(bytes_with_flag("hg").unwrap() >= asked - 2 * MIB);
+}
+
+#[test]
+fn a_child_that_loses_a_shrinker_still_sweeps_and_shrinks() {
+    own_process!();
+    const KEYS: u64 = 20_000;
+    const KEPT: u64 = 10;
+    for _ in 0..rounds(3, 30) {
+        let clock = ManualClock::new();
+        let table = build(&clock, |setup| setup.shards(1).sweep_by_hand());
+        burst(&table, KEYS, KEPT);
+        assert!(!table.sweep(usize::MAX).unwrap().more);
+        let peak = table.memory_bytes();
+        let [has_begun, is_done, may_exit] = [(); 3].map(|()| AtomicBool::new(false));
+        let in_child = || {
+            table.shrink_to_fit();
+            assert!(table.memory_bytes() < peak / 4);
+            clock.advance(HOUR + TICK);
+            while table.sweep(usize::MAX).unwrap().more {}
+            assert_eq!(table.stats().expirations, KEPT);
+        };
+        std::thread::scope(|scope| {
+            spawn_in(scope, || {
+                // A thread's first call takes locks of the process, as do its start and exit.
+                let warm: Table = build(&clock, |setup| setup.small());
+                churn(&warm, 0, 1);
+                burst(&warm, 2_000, 0);
+                warm.shrink_to_fit();
+                has_begun.store(true, Relaxed);
+                table.shrink_to_fit();
+                is_done.store(true, Relaxed);
+                while !may_exit.load(Relaxed) {
+                    std::thread::yield_now();
+                }
+            });
+            while !has_begun.load(Relaxed) {
+                std::thread::yield_now();
+            }
+            let mut has_failed = false;
+            while !has_failed && !is_done.load(Relaxed) {
+                has_failed = !succeeds_in_child(in_child);
+            }
+            may_exit.store(true, Relaxed);
+            assert!(!has_failed);
+        });
+    }
+}
