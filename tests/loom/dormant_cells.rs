@@ -2,9 +2,7 @@
 
 use std::rc::Rc;
 
-use leasehold::{
-    ValueModel, ValuesModel, Zeroing, choose_zeroing, fence_hazard_pointers, stall_after_loads,
-};
+use leasehold::{ValueModel, ValuesModel, Zeroing, choose_zeroing, fence_hazard_pointers};
 
 use crate::stalls::at_each_load;
 use crate::support::explore;
