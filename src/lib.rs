@@ -265,6 +265,9 @@ pub use fence::{Fence, Fenced, StaleToken};
 pub use id::Token;
 pub use key::Key;
 pub use key::into_key::IntoKey;
+#[cfg(leasehold_loom)]
+#[doc(hidden)]
+pub use leases::DirectoryModel;
 pub use leases::permits;
 pub use leases::{
     Acquire, AcquireAll, AcquireArray, AcquireError, Cause, End, Ended, Ends, Holder, Lease,
@@ -293,7 +296,7 @@ pub use sync::number_set::NumberSet;
 pub use sync::receive::RecvTimeoutError;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
-pub use sync::stall::stall_after_loads;
+pub use sync::stall::{stall_after_loads, stall_before_discarding_lines};
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
 pub use sync::waker_cell::modelled::WakerCellModel;

@@ -43,6 +43,9 @@ pub(crate) struct KeyIndex<T> {
 }
 
 impl<T> KeyIndex<T> {
+    /// About how much memory an entry takes, with its share of the buckets.
+    pub(crate) const ENTRY_BYTES: usize = size_of::<Node<T>>() + 2 * size_of::<Link>();
+
     pub(crate) fn new() -> Self {
         Self { nodes: Slots::default(), buckets: Buckets::new(), last_serial: 0 }
     }

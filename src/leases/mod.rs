@@ -46,3 +46,5 @@ pub use common::error::{AcquireError, Cause, Lost, RevokeError, Unreachable};
 pub use common::reply::Reply;
 pub use report::deadlock::Deadlock;
 pub use report::holdings::Holding;
+#[cfg(leasehold_loom)]
+pub use state::directory::modelled::DirectoryModel;

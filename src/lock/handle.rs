@@ -182,6 +182,31 @@ macro_rules! size {
         pub fn is_empty(&self) -> bool {
             self.0.is_empty()
         }
+
+        /// Gives the memory that a burst of keys has left behind back to the OS, like [`Leases::shrink_to_fit`].
+        ///
+        /// Other threads can lock and unlock meanwhile. The call blocks its own thread, for about a tenth of a second after
+        /// a million keys, so keep it off an async executor. A lock that was never used stays unallocated.
+        ///
+        /// # Example
+        ///
+        /// ```
+        /// let lock = leasehold::KeyedLock::<u64>::new();
+        /// drop(lock.lock_all(0..20_000).wait());
+        /// let before = lock.memory_bytes();
+        /// lock.shrink_to_fit();
+        /// println!("{before} bytes before, {} after", lock.memory_bytes());
+        /// ```
+        pub fn shrink_to_fit(&self) {
+            self.0.shrink_to_fit();
+        }
+
+        /// Returns about how much memory the lock uses, in bytes, like [`Leases::memory_bytes`]. That is zero until its
+        /// first request.
+        #[must_use]
+        pub fn memory_bytes(&self) -> usize {
+            self.0.memory_bytes()
+        }
     };
 }
 

@@ -147,6 +147,16 @@ impl<K: Key> Inner<K> {
         Box::new(Live::<K> { holder: leases.holder("keyed lock", TERM), monitor: Mutex::new(None) })
     }
 
+    pub(super) fn shrink_to_fit(&self) {
+        if let Some(holder) = self.used_holder() {
+            holder.shrink_lock();
+        }
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.used_holder().map_or(0, Holder::lock_bytes)
+    }
+
     /// Returns the holder, unless the lock was never used.
     pub(super) fn used_holder(&self) -> Option<&Holder<Sited<K>>> {
         // SAFETY: as in `apply_settings`.

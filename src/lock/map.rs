@@ -100,6 +100,36 @@ impl<K: Key, V: 'static> LockedMap<K, V> {
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
+
+    /// Gives the memory that a burst of keys has left behind back to the OS, like
+    /// [`KeyedLock::shrink_to_fit`](super::KeyedLock::shrink_to_fit). It also shrinks the hash tables of the values, and
+    /// removes no entry.
+    ///
+    /// Each of those 128 tables has a mutex, so a request may wait while its table is copied.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// let map = leasehold::LockedMap::<u64, u64>::new();
+    /// *map.lock(7).wait() = Some(1);
+    /// drop(map.lock_all(0..20_000).wait());
+    /// map.shrink_to_fit();
+    /// assert_eq!(*map.lock(7).wait(), Some(1));
+    /// ```
+    pub fn shrink_to_fit(&self) {
+        self.0.shrink_to_fit();
+        if let Some(values) = self.1.get() {
+            values.shrink_to_fit();
+        }
+    }
+
+    /// Returns about how much memory the map uses, in bytes, like
+    /// [`KeyedLock::memory_bytes`](super::KeyedLock::memory_bytes). It includes the entries, but no heap memory that a key
+    /// or value owns.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        self.0.memory_bytes() + self.1.get().map_or(0, Values::bytes)
+    }
 }
 
 impl<K: Key, V> LockedMap<K, V> {

@@ -18,6 +18,8 @@ use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::{Lock, UnsafeCell};
 
 const STRIPES: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 1 } else { 128 };
+/// The capacity that a table keeps when it empties. Each stripe has one, so it is small.
+const KEPT: usize = 64;
 
 /// One cache line.
 #[repr(align(64))]
@@ -99,6 +101,31 @@ impl<K, V> Values<K, V> {
         let stripes = self.stripes.iter().map(|stripe| stripe.0.lock());
         stripes.map(|entries| entries.first.len() + entries.collided.len()).sum()
     }
+
+    /// Shrinks the tables that are mostly unused. Each keeps room to double, so that no later insertion pays for this call.
+    pub(super) fn shrink_to_fit(&self) {
+        for stripe in self.stripes.iter() {
+            let first = &mut stripe.0.lock().first;
+            first.shrink_to((2 * first.len()).max(KEPT / 2));
+        }
+    }
+
+    /// Returns about how much memory the tables and entries use.
+    pub(super) fn bytes(&self) -> usize {
+        // An `Arc` has two counts, and a typical allocator adds a word and rounds up to two.
+        let word = size_of::<usize>();
+        let entry = (size_of::<Entry<K, V>>() + 3 * word).next_multiple_of(2 * word);
+        // A bucket has a control byte, and an eighth of the buckets stay empty.
+        let bucket = size_of::<(u64, Arc<Entry<K, V>>)>() + 1;
+        let mut bytes = 0;
+        for stripe in self.stripes.iter() {
+            let Entries { first, collided } = &*stripe.0.lock();
+            bytes += size_of::<Stripe<K, V>>() + size_of_val(&**collided);
+            bytes += first.capacity() / 7 * 8 * bucket;
+            bytes += (first.len() + collided.len()) * entry;
+        }
+        bytes
+    }
 }
 
 impl<K: Key, V> Values<K, V> {
@@ -170,8 +197,7 @@ impl<K, V> Loan<K, V> {
         let Entries { first, collided } = &mut *stripe.0.lock();
         let (hash, is_this) = (self.0.hash, |entry: &Arc<_>| Arc::ptr_eq(entry, &self.0));
         match first.remove(&hash) {
-            // Each stripe has a map, so it keeps little.
-            Some(entry) if is_this(&entry) => first.shrink_beyond(64),
+            Some(entry) if is_this(&entry) => first.shrink_beyond(KEPT),
             other => {
                 // That is another key with the same hash, so put it back.
                 if let Some(other) = other {

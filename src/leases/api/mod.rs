@@ -3,6 +3,7 @@
 //! | files | contents |
 //! |---|---|
 //! | `leases`, `builder`, `tokio`, `unshared`, `for_patterns` | `Leases`, and their in-process constructors |
+//! | `shrink` | the memory of `Leases`: measuring it, and giving it back |
 //! | `holder`, `acquire` | `Holder`, and the future of one request |
 //! | `acquire_all`, `attempts`, `key_order` | requests for several keys: their futures, how they acquire the keys, and in which order |
 //! | `acquired` | keeps the first leases of such a request idle while it waits for the next |
@@ -25,6 +26,7 @@ pub(super) mod keyed_lock;
 pub(super) mod lease;
 pub(super) mod leases;
 pub(super) mod revoked;
+mod shrink;
 #[cfg(feature = "tokio")]
 mod tokio;
 mod unshared;

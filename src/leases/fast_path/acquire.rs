@@ -180,6 +180,9 @@ fn start_blocked<K: Key>(
     hash: KeyHash,
     deadline: u64,
 ) -> Started<K> {
+    // A thread may sleep with this slot, and a shrinker waits for every claim.
+    // SAFETY: the holder keeps its roster alive.
+    unsafe { slot.end_claim() };
     // Recomputed, so that the fast path keeps one value fewer in its registers.
     let now = deadline - holder.terms.granted_ticks;
     if !cell::fits(slot.address()) {
@@ -193,9 +196,9 @@ fn start_blocked<K: Key>(
 #[inline(never)]
 fn start_in_table<K: Key>(claim: ClaimedSlot<K>, key: K, hash: KeyHash) -> Started<K> {
     // Raise the count, and only then read the cells. A request for a cell does the reverse, so at least one sees the other.
-    let index = claim.holder.leases.index();
-    let asked = State::PLAIN_REQUEST.with_count(index.count(hash));
-    let has_match = index.matching_cells(hash).next().is_some();
+    let leases = &claim.holder.leases;
+    let asked = State::PLAIN_REQUEST.with_count(leases.count(hash));
+    let has_match = leases.index().matching_cells(hash).next().is_some();
 
     let tenure = claim.publish(key, LeaseCell::new(), asked);
     if has_match {

@@ -54,7 +54,7 @@ fn start_in_permit_table<K: Key>(
     hash: KeyHash,
     role: Role,
 ) -> Result<Tenure<K>, (Tenure<K>, FirstTry)> {
-    let asked = State::request(role).with_count(claim.holder.leases.index().count(hash));
+    let asked = State::request(role).with_count(claim.holder.leases.count(hash));
     Tenure::attempt(claim.publish(key, LeaseCell::new(), asked), asked)
 }
 
@@ -80,7 +80,7 @@ pub(crate) fn is_locked<K: Key>(leases: &LeasesState<K>, key: &K) -> bool {
     let hash = leases.index().hash(key);
     // The count keeps new readers out of the index. Otherwise a new reader could take the cell that was checked first
     // while the old one leaves the other, and a key that was locked all along would look free.
-    let counted = leases.index().count(hash);
+    let counted = leases.count(hash);
     let _uncount = OnDrop(|| leases.index().uncount(counted));
     leases.occupant_of(key, hash, IfClaimed::Veto).is_some()
         || leases.permits.get().is_some_and(|permits| permits.backend.is_held(leases, key))

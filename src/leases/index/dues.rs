@@ -158,6 +158,11 @@ impl Dues {
         }
     }
 
+    #[inline]
+    pub(super) fn bytes(&self) -> usize {
+        size_of_val(&*self.lines) + size_of_val(&*self.groups)
+    }
+
     #[inline(always)]
     pub(super) fn prefetch(&self, line: usize) {
         prefetch(self.lines.as_ptr().wrapping_add(line / LINES_PER_DUE));

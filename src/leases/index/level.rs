@@ -1,4 +1,4 @@
-//! A level of the index: an array of lines, which never moves, shrinks or grows.
+//! A level of the index: an array of lines, which never moves or changes its length.
 
 use super::cell::{Cell, prefetch_slot};
 use super::dues::{Dues, GROUP, Requests, Revisit, SetBits};

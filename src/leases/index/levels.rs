@@ -11,6 +11,11 @@
 //!
 //! Steps 1 to 4 are sequentially consistent. Of two requests for one key, the one that takes step 2 later finds the other.
 //! `docs/internals/index.md` proves that no mark hides it.
+//!
+//! Before step 1 on an upper level, a request announces itself and confirms that the level is still active. Otherwise it
+//! might write to memory that a [shrinker](shrink) is giving back.
+
+mod shrink;
 
 use core::iter;
 use core::ptr::{self, NonNull};
@@ -23,6 +28,7 @@ use super::key_hash::{Counted, KeyHash};
 use super::level::{Batch, IS_SMALL, LINES, Level};
 use super::level_word::{LevelWord, Levels};
 use super::line::{Classes, Line, capacity};
+use super::os_pages::Discarded;
 use super::survey::{GRANTS_PER_SAMPLE, Survey, Verdict};
 use super::upkeep::{Upkeep, UpkeepFlag};
 use crate::counters::measures::Measures;
@@ -30,10 +36,11 @@ use crate::counters::stripes::Stripes;
 use crate::id::Token;
 use crate::key::hasher::DefaultHashBuilder;
 use crate::mem::prefetch::{prefetch, prefetch_for_write};
-use crate::sync::IS_MODEL;
 use crate::sync::atomic::Ordering;
+use crate::sync::hazard::domain::Domain;
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_atomic::AtomicBool as Hint;
+use crate::sync::{IS_MODEL, seq_cst};
 use crate::table::store::hash::Hash;
 use crate::threads::fork;
 use crate::timers::queue::Timers;
@@ -77,6 +84,8 @@ pub(crate) struct Index {
 struct Returns {
     flag: UpkeepFlag,
     survey: Survey,
+    /// For each upper level, what a shrinker has given back. It holds only while the level is dormant.
+    discarded: [Discarded; LINES.len() - 1],
 }
 
 // SAFETY: the pointers stand for references to values that are `Sync`, and for boxes of atomics.
@@ -199,7 +208,7 @@ pub(crate) enum Access {
 }
 
 impl Index {
-    /// Takes a cell for the roster slot at an address, and draws a token.
+    /// Takes a cell for the claimed roster slot at an address, and draws a token.
     ///
     /// Returns `None` if the key's line is full, if another request may have the same key, or if the active level has
     /// changed meanwhile.
@@ -226,6 +235,11 @@ impl Index {
                 Err(_) => self.take_another(line, hash, claim)?,
             }
         } else {
+            // The slot is claimed. So a shrinker waits for this request, or has paused growth before this load.
+            seq_cst();
+            if self.active() != number {
+                return None;
+            }
             self.take_any(number, level.line(hash), hash, claim)?
         };
 
@@ -394,21 +408,44 @@ impl Index {
 
 impl Index {
     /// Counts a request that is going to use the table. Its key gets no new cell until [`uncount`](Self::uncount) is
-    /// called with the result.
-    pub(crate) fn count(&self, hash: KeyHash) -> Counted {
+    /// called with the result. `hazards` are those that a shrinker scans.
+    pub(crate) fn count(&self, hash: KeyHash, hazards: &Domain) -> Counted {
         self.grow_if_full(hash);
         loop {
-            // 1. Raise the count on the active level.
-            let number = self.active();
-            let level = self.level(number);
-            level.line(hash).count(hash);
-
-            // 2. If another level is active by now, its marks may rule this line out, and requests would miss the count.
-            if self.active() == number {
-                return Counted::new(number, level.position(hash));
+            let counted = match self.active() {
+                0 => self.count_on(0, hash),
+                number => self.count_above(number, hash, hazards),
+            };
+            if let Some(counted) = counted {
+                return counted;
             }
-            level.line(hash).uncount();
         }
+    }
+
+    /// Like [`count_on`](Self::count_on), for a level whose memory a shrinker may give back once it is inactive.
+    #[inline(never)]
+    fn count_above(&self, number: usize, hash: KeyHash, hazards: &Domain) -> Option<Counted> {
+        // The caller may have no claimed slot, so a hazard pointer announces it. Once raised, the count keeps the line.
+        let _protection = hazards.protect(ptr::from_ref(self.level(number).line(hash)).cast());
+        if self.active() != number {
+            return None;
+        }
+        self.count_on(number, hash)
+    }
+
+    /// Takes steps 1 and 2 on a level that was active. Returns `None` if it no longer is.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    fn count_on(&self, number: usize, hash: KeyHash) -> Option<Counted> {
+        // 1. Raise the count.
+        let level = self.level(number);
+        level.line(hash).count(hash);
+
+        // 2. If another level is active by now, its marks may rule this line out, and requests would miss the count.
+        if self.active() == number {
+            return Some(Counted::new(number, level.position(hash)));
+        }
+        level.line(hash).uncount();
+        None
     }
 
     /// Undoes [`count`](Self::count).
@@ -484,7 +521,7 @@ impl Index {
     }
 
     /// Makes the top active, after adding a level if `number` is the top. Any number of threads may do so, and none waits
-    /// for another.
+    /// for another. While a shrinker has paused growth, the active level stays, and its overflow uses the table.
     #[cold]
     pub(crate) fn grow_after(&self, number: usize) {
         // The last level has no successor.
@@ -492,6 +529,11 @@ impl Index {
         next.get_or_init(|| Level::new(number + 1));
         // For the upkeep flag, which only an index that has grown uses.
         fork::watch();
+        if self.levels().is_paused() {
+            // A shrinker holds the flag throughout its pause. If the flag can be taken, it has finished or was lost in a fork.
+            let Some(upkeep) = self.returns.flag.try_take() else { return };
+            self.levels.resume_growth(&upkeep);
+        }
         self.levels.grow_to(number + 1);
     }
 }

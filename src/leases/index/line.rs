@@ -3,6 +3,7 @@
 use super::cell::{Cell, Claim, TAKEN, inspect, is_taken, peek, tag_of};
 use super::key_hash::KeyHash;
 use crate::id::Token;
+use crate::mem::discard::simulated::Words;
 use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
 use crate::sync::{IS_MODEL, seq_cst};
 
@@ -145,6 +146,33 @@ impl Line {
             classes.0 |= u16::from(is_taken(bits)) << (tag_of(bits) % 16);
         }
         classes
+    }
+
+    /// Returns whether a line of an upper level has neither a cell nor a count. It may have marks.
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        let mut bits = u64::from(self.summary().counted().0);
+        for cell in self.cells() {
+            bits |= inspect(cell);
+        }
+        bits == 0
+    }
+
+    /// Names the words in use, for a simulated discard. That panics where the kernel would erase a cell or a count.
+    #[inline]
+    pub(super) fn name_words<'a>(&'a self, words: &mut Words<'a>) {
+        let cells = self.cells().iter().map(|cell| (cell, 0));
+        for (word, may_go) in cells.chain([(&self.summary, Summary::MARKS)]) {
+            words.other(move || {
+                // Relaxed: a read-modify-write reads the latest value, and this one must order nothing.
+                let bits = word.fetch_or(0, Ordering::Relaxed);
+                assert!(
+                    bits & !may_go == 0,
+                    "a request has written to a line that is being discarded"
+                );
+            });
+            words.atomic(word);
+        }
     }
 
     /// Returns whether no cell or count here may conflict with a request that has its cell on another level.

@@ -4,6 +4,7 @@
 //! | file | contents |
 //! |---|---|
 //! | `levels` | the index: taking a cell, raising a count, growths and returns, and scans |
+//! | `levels/shrink`, `os_pages` | giving back the memory of the inactive levels; a level's lines by OS page |
 //! | `level_word` | which level is active, and which is the top |
 //! | `survey`, `upkeep` | when to return to the first level; the flag that a return holds |
 //! | `level`, `line`, `cell` | an array of lines; one cache line of cells; the word that points to a lease |
@@ -21,6 +22,7 @@ mod level_word;
 pub(super) mod levels;
 mod line;
 pub(super) mod lock;
+mod os_pages;
 pub(super) mod queue;
 mod shelf;
 mod survey;

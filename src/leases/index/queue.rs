@@ -404,6 +404,18 @@ impl Queues {
         })))
     }
 
+    /// Returns about how much memory the queues use. A stripe frees that of a burst with its last waiter.
+    #[inline]
+    pub(crate) fn bytes(&self) -> usize {
+        let mut bytes = size_of_val(&**self.0);
+        for stripe in self.0.iter() {
+            let stripe = stripe.lock();
+            let shelved = stripe.shelf.as_ref().map_or(0, |shelf| shelf.bytes());
+            bytes += size_of_val(&*stripe.waiters.entries) + size_of_val(&*stripe.queues) + shelved;
+        }
+        bytes
+    }
+
     #[inline(always)]
     #[allow(clippy::modulo_one, reason = "the models have one stripe")]
     pub(crate) fn of_cell<'a>(&'a self, index: &'a Index, cell: Cell) -> CellQueue<'a> {

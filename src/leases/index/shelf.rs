@@ -30,6 +30,12 @@ impl<Q> Shelf<Q> {
         self.entries.is_empty()
     }
 
+    /// Returns about how much memory the shelf uses.
+    pub(super) fn bytes(&self) -> usize {
+        // Each of the two maps takes about four words per queue.
+        self.entries.len() * (size_of::<Shelved<Q>>() + 8 * size_of::<u64>())
+    }
+
     pub(super) fn insert(&mut self, cell: Cell, tick: u64, queue: Q) {
         let id = self.entries.insert(Shelved { queue, cell, tick });
         self.by_cell.insert(cell.address() as u64, id);

@@ -14,7 +14,7 @@ const LINES_PER_SAMPLE: usize = if IS_SMALL { LINES[1].div_ceil(2) } else { 256 
 /// Limits a survey to about half a million grants.
 const MAX_SAMPLES: usize = if IS_SMALL { 2 } else { 256 };
 /// The index returns with up to about so many keys: half of those that make it grow.
-const FEW_KEYS: usize = LINES[0];
+pub(super) const FEW_KEYS: usize = LINES[0];
 /// By so many keys may consecutive samples exceed their share of [`FEW_KEYS`] by chance.
 const TOLERANCE: usize = if IS_SMALL { 1 } else { 16 };
 

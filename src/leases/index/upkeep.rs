@@ -4,11 +4,12 @@
 //! cache, although some leases may remain on the others. So each cache line of the first level has *marks*, which tell a
 //! request that its key may still be held above. "After a burst" in `docs/internals/index.md` has an example.
 //!
-//! There are three kinds of upkeep, all in `levels.rs`:
+//! There are four kinds of upkeep, in `levels.rs` and `levels/shrink.rs`:
 //!
 //! - A *sample* counts the keys in some lines, to find out whether the burst has ended.
 //! - A *return* sets every mark, and then sends new requests to the first level.
 //! - A *recheck* reads the upper levels for one line, and clears the marks that no remaining lease needs.
+//! - A *shrink* makes a return and all rechecks at once, and discards the empty memory of the inactive levels.
 //!
 //! If a recheck overlapped a return, it could clear a mark that the return has just set, and a held key could be granted
 //! again. This flag keeps them apart. A request that finds it taken skips the work, so a paused owner blocks nobody and

@@ -117,6 +117,10 @@ impl<K: Key, R: Key> Backend<K> for RemoteBackend<K, R> {
         self.remote.leave(own.id())
     }
 
+    fn bytes(&self) -> usize {
+        self.remote.state.lock().bytes()
+    }
+
     fn window(&self) -> usize {
         256
     }

@@ -170,6 +170,15 @@ impl<K> RemoteState<K> {
         Stats { waiting, ..self.metrics.stats }
     }
 
+    /// Returns about how much memory the requests use. The trees free theirs as they empty.
+    pub(super) fn bytes(&self) -> usize {
+        let entries = self.tenures.len() * size_of::<(HolderId, RemoteTenure<K>)>()
+            + self.by_key.len() * size_of::<(u64, HolderId)>()
+            + self.releases.len() * size_of::<(RequestId, PendingRelease<K>)>();
+        // The nodes of a B-tree are about half full.
+        2 * entries
+    }
+
     /// Adds a request, and asks the grantor for its resource.
     pub(super) fn ask(&mut self, id: HolderId, mut tenure: RemoteTenure<K>, ctx: &SendContext<K>) {
         self.release(id, ctx);

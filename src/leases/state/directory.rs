@@ -3,16 +3,20 @@
 //! A roster takes its ids in *runs*: one id for slot 0, and then consecutive ids for each segment. The directory mints the
 //! ids of many equally long runs at once, as a *block*, and lends the runs out. So an id's block has its entry at a fixed
 //! offset, and a returned run serves the next roster. Blocks grow geometrically and stay until the directory is dropped:
-//! their memory and their ids follow the peak number of rosters.
+//! their memory and their ids follow the peak number of rosters, and a shrink does not give them back.
 //!
 //! The pointers are untyped, so that this is compiled once and not for each key type. The directory owns no roster. Its
 //! readers protect them with [hazard pointers](crate::sync::hazard).
+
+#[cfg(leasehold_loom)]
+pub(in crate::leases) mod modelled;
 
 use core::iter;
 use core::ptr::{self, NonNull};
 
 use crate::id::HolderId;
 use crate::mem::boxed::boxed_slice;
+use crate::mem::zeroed::zeroed;
 use crate::sync::atomic::{AtomicPtr, AtomicU64, CasLoop, Ordering};
 use crate::sync::hazard::domain::{Domain, Protection};
 use crate::sync::once_box::OnceBox;
@@ -40,6 +44,8 @@ struct Block {
     load: Hint,
     /// The word of `lent` that had a free run last.
     cursor: Hint,
+    /// The highest cursor so far. The entries behind its runs were never written, and take no memory.
+    peak: Hint,
     next: OnceBox<Block>,
 }
 
@@ -81,9 +87,9 @@ impl Directory {
     pub(super) fn remove(&self, first: HolderId) {
         let (block, offset) = self.locate(first).expect("the id is of this directory");
         let run = offset / run_len(block.first_slot);
-        // Relaxed: the scan begins with a fence.
-        block.rosters[run].store(ptr::null_mut(), Ordering::Relaxed);
-        // Release: pairs with `Block::claim`, so that the null cannot overwrite the run's next roster.
+        // Release: pairs with `Block::protect`, as explained at `for_each`.
+        block.rosters[run].store(ptr::null_mut(), Ordering::Release);
+        // Release: pairs with `for_each`, and with `Block::claim`, so that the null cannot overwrite the run's next roster.
         block.lent[run / RUNS_PER_WORD].fetch_and(!(1 << (run % RUNS_PER_WORD)), Ordering::Release);
         // Relaxed: a hint.
         block.load.fetch_sub(1, Ordering::Relaxed);
@@ -98,11 +104,14 @@ impl Directory {
     }
 
     /// Visits each roster once, and protects it meanwhile. The caller has made a fence.
+    ///
+    /// If it skips a roster that was removed, the caller sees all that its requests did. A shrinker needs that, as the
+    /// last of them may have handed its cell over.
     pub(super) fn for_each(&self, hazards: &Domain, visit: &mut dyn FnMut(NonNull<()>)) {
         for block in self.blocks().filter(|block| block.first_slot == 0) {
             for word in 0..block.lent.len() {
-                // Relaxed: the caller's fence orders it.
-                let mut lent = block.lent[word].load(Ordering::Relaxed);
+                // Acquire: pairs with `remove`. The caller's fence orders it against a new roster.
+                let mut lent = block.lent[word].load(Ordering::Acquire);
                 while lent != 0 {
                     let run = word * RUNS_PER_WORD + lent.trailing_zeros() as usize;
                     if let Some((roster, _protection)) = block.protect(run, hazards) {
@@ -112,6 +121,19 @@ impl Directory {
                 }
             }
         }
+    }
+
+    /// Returns the memory that the blocks have used, in bytes.
+    #[inline]
+    pub(super) fn bytes(&self) -> usize {
+        let mut bytes = 0;
+        for block in self.blocks() {
+            // Relaxed: a hint.
+            let words = block.peak.load(Ordering::Relaxed) as usize + 1;
+            let entries = &block.rosters[..block.rosters.len().min(words * RUNS_PER_WORD)];
+            bytes += size_of::<Block>() + size_of_val(entries) + size_of_val(&*block.lent);
+        }
+        bytes
     }
 
     fn blocks(&self) -> impl Iterator<Item = &Block> {
@@ -142,10 +164,12 @@ impl Block {
         Self {
             first_id: HolderId::mint_many(runs * run_len(first_slot)),
             first_slot,
-            rosters: boxed_slice(runs, &|_| AtomicPtr::new(ptr::null_mut())),
+            // SAFETY: a zeroed pointer is null.
+            rosters: unsafe { zeroed(runs, AtomicPtr::default) },
             lent: boxed_slice(runs.div_ceil(RUNS_PER_WORD), &|_| AtomicU64::new(0)),
             load: Hint::new(0),
             cursor: Hint::new(0),
+            peak: Hint::new(0),
             next: OnceBox::default(),
         }
     }
@@ -170,9 +194,13 @@ impl Block {
             let claimed =
                 self.lent[word].cas_loop(Ordering::Acquire, Ordering::Relaxed, set_lowest_free);
             if let Ok(former) = claimed {
-                // Relaxed, both: they only guide later searches.
+                // Relaxed: it only guides later searches.
                 self.load.fetch_add(1, Ordering::Relaxed);
-                self.cursor.store(word as u64, Ordering::Relaxed);
+                if step > 0 {
+                    // Relaxed, both: they are hints too.
+                    self.cursor.store(word as u64, Ordering::Relaxed);
+                    self.peak.fetch_max(word as u64, Ordering::Relaxed);
+                }
                 return Some(word * RUNS_PER_WORD + former.trailing_ones() as usize);
             }
         }
@@ -181,8 +209,8 @@ impl Block {
 
     /// Returns the roster of a run. Returns `None` if the run was free at some point of the call.
     fn protect<'a>(&self, run: usize, hazards: &'a Domain) -> Option<Found<'a>> {
-        // Relaxed: the second load confirms it.
-        let announced = NonNull::new(self.rosters[run].load(Ordering::Relaxed))?;
+        // Acquire: a null pairs with `Directory::remove`. The second load confirms any other value.
+        let announced = NonNull::new(self.rosters[run].load(Ordering::Acquire))?;
         let protection = hazards.protect(announced.as_ptr());
         // SeqCst: step 3 of a hazard pointer's reader. It also acquires the roster from `VacantRun::publish`.
         let roster = NonNull::new(self.rosters[run].load(Ordering::SeqCst))?;

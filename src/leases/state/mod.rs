@@ -2,7 +2,7 @@
 //!
 //! | data | one for each | files |
 //! |---|---|---|
-//! | [`LeasesState`] | `Leases` and its clones | `leases`, `anchor`, `rosters`, `directory` |
+//! | [`LeasesState`] | `Leases` and its clones | `leases`, `anchor`, `rosters`, `directory`, `shrink` |
 //! | [`HolderState`] | `Holder` and its clones, or lane of a contended one | `holder`, `roster` |
 //! | [`Tenure`] | request, and the lease that it is granted | declared in `holder`; its methods are in `tenure/` |
 //! | [`Grant`](grant::Grant) | granted lease, as its backend keeps it | `grant`, `remote_grant`, `unshared`, `loss_alarm` |
@@ -11,7 +11,7 @@
 //! A tenure keeps its holder alive, and a holder its leases. In the other direction, each can list those below it.
 
 mod anchor;
-mod directory;
+pub(super) mod directory;
 pub(super) mod grant;
 pub(super) mod holder;
 mod leases;
@@ -21,6 +21,7 @@ pub(super) mod remote_grant;
 pub(super) mod roster;
 mod rosters;
 pub(super) mod seam;
+mod shrink;
 pub(super) mod tenure;
 pub(super) mod unshared;
 

@@ -22,7 +22,7 @@ use crate::key::Key;
 use crate::leases::common::deadline::Epoch;
 use crate::leases::index::cell::{Cell, CellValue};
 use crate::leases::index::dues::Revisit;
-use crate::leases::index::key_hash::KeyHash;
+use crate::leases::index::key_hash::{Counted, KeyHash};
 use crate::leases::index::lease::{Ending, IndexedLease};
 use crate::leases::index::levels::Index;
 use crate::leases::index::queue::{Ahead, CellQueue, Queues};
@@ -52,6 +52,12 @@ impl<K: Key> LeasesState<K> {
     #[inline(always)]
     pub(in crate::leases) fn index(&self) -> &Index {
         self.index.as_ref().expect("only leases with an index have cells")
+    }
+
+    /// Counts a request that is going to use the table: see [`Index::count`].
+    #[inline(always)]
+    pub(in crate::leases) fn count(&self, hash: KeyHash) -> Counted {
+        self.index().count(hash, &self.rosters.hazards)
     }
 
     /// Returns the queue of a cell.

@@ -6,6 +6,8 @@
 //! Other threads find a roster through the directory, or one of its slots through a cell of the index. They announce that
 //! address in a [hazard pointer](crate::sync::hazard) until they have a reference to a value, which keeps the roster alive.
 
+mod shrink;
+
 use core::ops::DerefMut;
 use core::ptr::NonNull;
 
@@ -23,6 +25,7 @@ use crate::sync::hazard::retired::Retired;
 use crate::sync::lanes::{LANES, Lanes};
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::Arc;
+use crate::threads::sole::SoleFlag;
 
 /// The number of caches. A thread starts at the one of its lane.
 const CACHES: usize = if cfg!(leasehold_loom) { 1 } else { LANES };
@@ -53,11 +56,18 @@ pub(crate) struct Rosters<T: Pooled> {
     directory: Directory,
     pub(super) hazards: Domain,
     caches: OnceBox<[CachePadded<Cache<T>>; CACHES]>,
+    /// Admits one shrinker at a time, as the reserves of the rosters require.
+    shrinker: SoleFlag,
 }
 
 impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
     pub(in crate::leases) fn new() -> Self {
-        Self { directory: Directory::default(), hazards: Domain::new(), caches: OnceBox::default() }
+        Self {
+            directory: Directory::default(),
+            hazards: Domain::new(),
+            caches: OnceBox::default(),
+            shrinker: SoleFlag::default(),
+        }
     }
 
     /// Returns an empty roster for a new holder.

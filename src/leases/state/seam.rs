@@ -27,6 +27,7 @@ use crate::sync::std_arc::Arc;
 use crate::table::engine::first_try::FirstTry;
 use crate::table::engine::inspect::LeaseInfo;
 use crate::table::engine::permit_host::PermitHost;
+use crate::table::engine::shrink::Shrinker;
 use crate::table::waiting::queues::MaxWaiters;
 
 /// Where one kind of lease comes from.
@@ -148,6 +149,11 @@ pub(crate) trait Backend<K: Key>: Send + Sync {
     fn stats(&self) -> Stats {
         Stats::default()
     }
+
+    /// Returns about how much memory the backend uses in this process, beside the lease table.
+    fn bytes(&self) -> usize {
+        0
+    }
 }
 
 /// Serves the calls of `Leases` that concern other holders' leases, or all of them.
@@ -198,6 +204,9 @@ pub(crate) trait LocalControl<K: Key>: Send + Sync {
     fn inspect(&self, key: &K) -> Option<LeaseInfo>;
 
     fn permit_host(self: Arc<Self>) -> Arc<dyn PermitHost<K>>;
+
+    /// Returns what shrinks and measures the table. If this trait did that, every program would compile it.
+    fn shrinker(&self) -> Shrinker<'_, K>;
 }
 
 /// The calls of `Leases` that only a grantor can serve. The trait hides the key type of the connection, and keeps its

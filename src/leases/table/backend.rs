@@ -32,6 +32,7 @@ use crate::sync::wake::weak_waker;
 use crate::table::engine::first_try::FirstTry;
 use crate::table::engine::inspect::{LeaseInfo, Revoke};
 use crate::table::engine::permit_host::PermitHost;
+use crate::table::engine::shrink::Shrinker;
 use crate::table::engine::state::Engine;
 use crate::table::engine::wait::{GrantedOrQueued, NotQueued};
 use crate::table::engine::waiters::Waiting;
@@ -448,5 +449,9 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> LocalControl<K> f
 
     fn permit_host(self: Arc<Self>) -> Arc<dyn PermitHost<K>> {
         self
+    }
+
+    fn shrinker(&self) -> Shrinker<'_, K> {
+        Engine::shrinker(self)
     }
 }

@@ -69,7 +69,14 @@ impl Domain {
         }
     }
 
-    fn scan(&self) -> Protected {
+    /// Frees all retired memory that is not protected now.
+    #[inline]
+    pub(crate) fn reclaim(&self) {
+        self.batch.retired.reclaim(&|| self.scan());
+    }
+
+    /// Returns the addresses that are protected now.
+    pub(crate) fn scan(&self) -> Protected {
         Protected::scan(|protected| {
             self.own.for_each(|hazard| protected.add(hazard));
             self.spares.iter().for_each(|hazard| protected.add(hazard));

@@ -390,6 +390,14 @@ impl<K: Key> Backend<K> for PermitTable<K> {
     fn stats(&self) -> Stats {
         (0..SHARDS).fold(Stats::default(), |sum, number| sum.plus(&self.lock(number).stats()))
     }
+
+    fn bytes(&self) -> usize {
+        let mut bytes = 0;
+        for number in 0..SHARDS {
+            bytes += self.lock(number).bytes();
+        }
+        bytes
+    }
 }
 
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]

@@ -456,6 +456,14 @@ impl<K: Clone + 'static> Shard<K> {
         Stats { grants: self.granted, releases, held, ..self.stats }
     }
 
+    /// Returns about how much memory the shard uses. Its collections free theirs as they empty.
+    pub(super) fn bytes(&self) -> usize {
+        size_of::<Self>()
+            + self.grants.len() * size_of::<PermitEntry>()
+            + self.waiters.len() * size_of::<PermitWaiter>()
+            + self.semaphores.index.len() * KeyIndex::<Semaphore<K>>::ENTRY_BYTES
+    }
+
     /// Returns the semaphores that have waiters.
     pub(super) fn queues(&self) -> Vec<Queue<StoredKey<K>>> {
         // Most shards have no waiters, so their semaphores need no scan.

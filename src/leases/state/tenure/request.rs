@@ -122,7 +122,7 @@ impl<K: Key> Tenure<K> {
     /// Only its own future calls this, before it uses the table. It stays counted until it is dropped.
     pub(crate) fn count_in_index(&self) {
         if let (None, Some(index)) = (self.counted(), &self.holder.leases.index) {
-            self.state.set_counted(index.count(index.hash(&self.key)));
+            self.state.set_counted(self.holder.leases.count(index.hash(&self.key)));
         }
     }
 }

@@ -10,6 +10,7 @@ use crate::key::Key;
 use crate::leases::common::deadline::Deadline;
 use crate::leases::common::renewal_plan::RenewalPlan;
 use crate::leases::state::holder::{HolderState, Tenure, TenureData};
+use crate::leases::state::roster::shrink::LazilyResident;
 use crate::leases::state::roster::{Pooled, Roster};
 use crate::sync::Lock;
 use crate::sync::arc_links::OnceArc;
@@ -54,6 +55,21 @@ impl Notes {
         self.generation.store(self.generation.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
         // SAFETY: by the contract.
         unsafe { (if reuse { None } else { self.extras.take() }, self.relay.take()) }
+    }
+}
+
+impl LazilyResident for Notes {
+    #[inline]
+    fn was_written(&self) -> bool {
+        // Relaxed: it only enters a metric.
+        self.generation() != 0 || self.began.load(Ordering::Relaxed) != 0
+    }
+}
+
+impl LazilyResident for RenewalPlan {
+    #[inline]
+    fn was_written(&self) -> bool {
+        self.limit() != 0
     }
 }
 
@@ -174,4 +190,25 @@ pub(super) fn weak_callback<K: Key>(tenure: &Tenure<K>, act: fn(Tenure<K>)) -> W
             act(tenure);
         }
     })
+}
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use core::time::Duration;
+
+    use super::WeakTenure;
+    use crate::leases::{Lease, Leases};
+
+    /// Otherwise the timer of an earlier lease could end a healthy one.
+    #[test]
+    fn a_weak_reference_stays_stale_after_its_slot_was_discarded_and_reused() {
+        let leases = Leases::<u64>::default();
+        let holder = leases.holder("ann", Duration::from_secs(3_600));
+        let burst = || Vec::from_iter((0..2_000).map(|key| holder.acquire(key).wait().unwrap()));
+        let weak = |lease: &Lease<u64>| WeakTenure::new(lease.tenure());
+        let stale = Vec::from_iter(burst().iter().map(weak));
+        leases.shrink_to_fit();
+        let _successors = burst();
+        assert!(stale.iter().all(|weak| weak.upgrade().is_none()));
+    }
 }

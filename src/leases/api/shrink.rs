@@ -1,0 +1,80 @@
+//! The memory of `Leases` and of the keyed locks: measuring it, and giving it back after a burst.
+
+use super::holder::Holder;
+use super::leases::Leases;
+use crate::key::Key;
+
+impl<K: Key> Leases<K> {
+    /// Gives the memory that a burst of leases has left behind back to the OS.
+    ///
+    /// Leases keep the memory of their peak, so that the next burst is fast. Nothing calls this automatically. Call it after
+    /// a burst, or from a timer: a call that has nothing to give back is quick. It covers the slots of every holder, the
+    /// index of held keys, and the [table](crate::table::LeaseTable::shrink_to_fit) behind it. For
+    /// [remote leases](Self::on), it covers what is in this process.
+    ///
+    /// Other threads can use the leases meanwhile, and no lease, token or waiter is affected. The call blocks its own
+    /// thread, for about a tenth of a second after a million leases, so keep it off an async executor. Concurrent calls
+    /// take turns, and one that has waited for a second leaves the work to the other.
+    ///
+    /// Memory goes back on Linux and Android. On every system, requests regain their speed at once if few keys are held.
+    /// This memory stays:
+    ///
+    /// - A few OS pages for each lease that is still held, and up to 128 slots for each holder that is alive.
+    /// - The schedule of the index, which is a sixteenth of its peak, and 8 bytes for each holder at the peak.
+    /// - Up to 48 bytes for each lease of the burst that has waited, or was watched or renewed, until its holder is dropped.
+    /// - What the allocator keeps of freed keys and holders.
+    ///
+    /// # Panics
+    ///
+    /// If the clock panics, or a key when it is cloned or dropped. The leases stay usable, and a later call continues.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::Leases;
+    /// use std::time::Duration;
+    ///
+    /// let leases = Leases::<u64>::default();
+    /// let me = leases.holder("import", Duration::from_secs(30));
+    /// drop(me.acquire_all(0..20_000).wait()?);
+    ///
+    /// let before = leases.memory_bytes();
+    /// leases.shrink_to_fit();
+    /// println!("{before} bytes before, {} after", leases.memory_bytes());
+    /// # Ok::<(), leasehold::AcquireError>(())
+    /// ```
+    pub fn shrink_to_fit(&self) {
+        self.state().shrink_to_fit();
+    }
+
+    /// Returns about how much memory these leases use in this process, in bytes.
+    ///
+    /// It counts the holders and their slots, the index, the waiters and the table, but not what
+    /// [`shrink_to_fit`](Self::shrink_to_fit) has given back. Nor does it count heap memory that a key owns, or the timers
+    /// and wakers of watched leases. With integer keys, it is typically within a fifth of the resident memory.
+    ///
+    /// This visits every holder, so use it as a gauge, and not in each request.
+    ///
+    /// # Example
+    ///
+    /// See [`shrink_to_fit`](Self::shrink_to_fit).
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        self.state().memory_bytes()
+    }
+}
+
+impl<K: Key> Holder<K> {
+    /// Like [`Leases::shrink_to_fit`], for the holder of a keyed lock.
+    pub(crate) fn shrink_lock(&self) {
+        self.state().leases.shrink_to_fit();
+    }
+
+    /// Like [`Leases::memory_bytes`], for the holder of a keyed lock. Its guards ask for no scans, so the dues stay untouched.
+    pub(crate) fn lock_bytes(&self) -> usize {
+        let leases = &self.state().leases;
+        // The dues are read first, as a growth adds to both.
+        let dues = leases.index().due_bytes();
+        leases.memory_bytes() - dues
+    }
+}

@@ -1,0 +1,170 @@
+//! Gives back the memory of a roster's free slots, and measures what stays.
+//!
+//! The shrinker claims each free slot as a request would, makes it private, and *parks* it in the reserve of its segment.
+//! The reserve discards the OS pages on which all slots are parked. Requests [take them back](Roster::unpark), lowest
+//! first, before the roster grows.
+//!
+//! A parked slot meets the conditions of [`discard`](crate::mem::discard):
+//!
+//! 1. Other threads read only its header, which is atomic.
+//! 2. That header is 0 already, and nobody reads the value before writing it.
+//! 3. Each CAS on a header expects a free, claimed or shared slot, and only a slot's owner stores to it.
+//!
+//! Notes and plans are never discarded. Their counters tell a stale timer or waker that the slot has been reused, and must
+//! not start again at zero.
+
+use core::mem::MaybeUninit;
+use core::ptr;
+
+use super::{CLAIMED, Pooled, RUN, Roster, RosterSlot, Segment, Segments, loose_index};
+use crate::leases::common::patience::Patience;
+use crate::mem::discard::simulated::Words;
+use crate::mem::discard::{IS_SIMULATED, IS_SUPPORTED, Items, os_page};
+use crate::sync::atomic::Ordering;
+use crate::threads::sole::Turn;
+
+/// A roster with up to so many slots is left alone, as its segments hardly contain a whole OS page.
+const KEPT_SLOTS: usize = if IS_SIMULATED { 2 } else { 128 };
+
+/// A value in zeroed memory, which becomes resident with the first write to its OS page.
+pub(crate) trait LazilyResident {
+    /// Returns whether the value shows a write. This is only a hint.
+    fn was_written(&self) -> bool;
+}
+
+// ---- giving memory back -----------------------------------------------------------------------------
+
+impl<T: Pooled> Roster<T> {
+    /// Parks the free slots, and discards their memory. The turn is that of this roster's leases.
+    pub(in crate::leases::state) fn shrink(&self, _: &Turn<'_>) {
+        let len = self.len();
+        let Some(segments) = self.segments.get().filter(|_| IS_SUPPORTED && len > KEPT_SLOTS)
+        else {
+            return;
+        };
+
+        // 1. Park the slots of the stack, one at a time, so that a stalled shrinker withholds no others. Requests may refill
+        //    the stack for ever, so there is a limit.
+        for _ in 0..len {
+            let Some(vacant) = self.pop(|| ()) else { break };
+            let (segment, offset) = self.segment(vacant.index).expect("slot 0 is never stacked");
+            segment.park(offset, segments);
+        }
+
+        self.for_each_segment(|segment| {
+            // 2. Park the loose slots whose hint was overwritten. Each would keep an OS page.
+            self.park_lost_slots(segment, segments);
+
+            // 3. Discard the OS pages that have only parked slots.
+            let items = Items::of(&segment.slots);
+            // SAFETY: the caller is the only shrinker, and the head of this file shows the conditions.
+            unsafe {
+                segment.reserve.discard(items, &|at, words| segment.slots[at].name_words(words))
+            };
+        });
+    }
+
+    fn park_lost_slots(&self, segment: &Segment<T>, segments: &Segments<T>) {
+        let hinted = self.hinted().map_or(ptr::null(), ptr::from_ref);
+        for (run, slots) in segment.slots.chunks(RUN).enumerate() {
+            // A loose slot counts as in use. A run without any other free slot has nothing to give back.
+            // Relaxed: a slot that is missed stays until the next call.
+            let used = segment.used.get(run).map(|used| used.load(Ordering::Relaxed));
+            if used.is_some_and(|used| used == 0 || used == RUN as u64) {
+                continue;
+            }
+            for (position, slot) in slots.iter().enumerate() {
+                let header = slot.header();
+                let is_lost = loose_index(header).is_some() && !ptr::eq(slot, hinted);
+                if is_lost && slot.claim(header) {
+                    segment.park(run * RUN + position, segments);
+                }
+            }
+        }
+    }
+}
+
+impl<T: Pooled> Segment<T> {
+    /// Moves a slot that the shrinker has claimed, and that counts as in use, to the reserve.
+    fn park(&self, offset: usize, segments: &Segments<T>) {
+        // Release: a thread that finds the slot private takes that for the release of its last lease.
+        self.slots[offset].header.store(0, Ordering::Release);
+        if let Some(used) = self.used.get(offset / RUN) {
+            // Release: as in `Roster::push`.
+            used.fetch_sub(1, Ordering::Release);
+        }
+        // Relaxed: a hint.
+        segments.has_parked.store(true, Ordering::Relaxed);
+        self.reserve.park(offset, self.slots.len());
+    }
+}
+
+impl<T> RosterSlot<T> {
+    /// Names the parts of a parked slot, for a simulated discard.
+    fn name_words<'a>(&'a self, words: &mut Words<'a>) {
+        words.atomic(&self.header);
+        words.other(|| {
+            // SAFETY: the shrinker withholds the slot, which has no value.
+            self.access.with_mut(|_| unsafe { self.value.get().write(MaybeUninit::zeroed()) });
+        });
+    }
+}
+
+// ---- waiting for claims -----------------------------------------------------------------------------
+
+impl<T: Pooled> Roster<T> {
+    /// Waits until each slot was seen unclaimed once. Returns `None` if a claim outlasts the patience.
+    ///
+    /// The caller has made a fence. A request whose claim this misses sees what the caller did before that.
+    pub(in crate::leases::state) fn outwait_claims(&self, patience: &mut Patience) -> Option<()> {
+        self.first.outwait_claim(patience)?;
+        let Some(segments) = self.segments.get() else { return Some(()) };
+        for segment in segments.by_number.iter().filter_map(|segment| segment.get()) {
+            for (run, slots) in segment.slots.chunks(RUN).enumerate() {
+                // A request counts its claim before it reads the active level again.
+                // Acquire: pairs with `Roster::push`, so that the requests that have left the run come before the caller.
+                if segment.used.get(run).is_some_and(|used| used.load(Ordering::Acquire) == 0) {
+                    continue;
+                }
+                for slot in slots {
+                    slot.outwait_claim(patience)?;
+                }
+            }
+        }
+        Some(())
+    }
+}
+
+impl<T> RosterSlot<T> {
+    fn outwait_claim(&self, patience: &mut Patience) -> Option<()> {
+        // Acquire: pairs with the write that has ended the last claim, so the caller sees the cell of that request.
+        patience.wait_for(|| (self.header.load(Ordering::Acquire) & CLAIMED == 0).then_some(()))
+    }
+}
+
+// ---- measuring --------------------------------------------------------------------------------------
+
+impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident>> Roster<T> {
+    /// Returns about how much memory the segments keep resident.
+    pub(in crate::leases::state) fn segment_bytes(&self) -> usize {
+        let len = self.len();
+        let mut bytes = self.segments.get().map_or(0, size_of_val);
+        self.for_each_segment(|segment| {
+            // The slots that were never handed out are untouched.
+            let touched = len.saturating_sub(segment.slots.len()).min(segment.slots.len());
+            let discarded = segment.reserve.discarded_bytes(Items::of(&segment.slots));
+            bytes += size_of_val(&segment.slots[..touched]).saturating_sub(discarded);
+            bytes +=
+                size_of_val(segment) + size_of_val(&*segment.used) + segment.reserve.own_bytes();
+            bytes += segment.notes.get().map_or(0, |notes| written_bytes(&notes[..touched]));
+            bytes += segment.plans.get().map_or(0, |plans| written_bytes(&plans[..touched]));
+        });
+        bytes
+    }
+}
+
+/// Returns about how much memory the OS pages with a written value take.
+fn written_bytes<V: LazilyResident>(values: &[V]) -> usize {
+    let pages = values.chunks(os_page().div_ceil(size_of::<V>()));
+    pages.filter(|page| page.iter().any(V::was_written)).map(size_of_val).sum()
+}

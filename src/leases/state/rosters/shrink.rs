@@ -1,0 +1,57 @@
+//! The walks of a shrinker, and of the memory gauge, over all rosters.
+
+use super::{CACHED_MAX, Rosters};
+use crate::leases::common::patience::Patience;
+use crate::leases::state::roster::shrink::LazilyResident;
+use crate::leases::state::roster::{Pooled, Roster};
+use crate::sync::atomic::{Ordering, fence};
+use crate::threads::sole::Turn;
+
+impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
+    /// Makes the caller the only shrinker. Returns `None` if another one stalls.
+    pub(in crate::leases::state) fn wait_for_turn(&self) -> Option<Turn<'_>> {
+        self.shrinker.wait_for_turn()
+    }
+
+    /// Gives back the memory of the free slots, and frees the rosters that a burst of holders has left in the caches.
+    pub(in crate::leases::state) fn shrink(&self, turn: &Turn<'_>) {
+        self.for_each(&mut |roster| roster.shrink(turn));
+
+        // Cached rosters lie all over the burst's heap, so each can keep an OS page. A cache that is not full is in use.
+        for cache in self.caches.get().into_iter().flatten() {
+            let full = cache.rest.try_lock().filter(|rest| rest.len() >= CACHED_MAX);
+            let cached = full.map(|mut rest| core::mem::take(&mut *rest));
+            for roster in cached.unwrap_or_default() {
+                self.unregister(roster);
+            }
+        }
+    }
+
+    /// Waits until each slot of each roster was seen unclaimed once. Returns `None` if a claim outlasts the patience.
+    ///
+    /// Afterwards the caller sees what each request did under its claim, or that request sees what the caller did before.
+    pub(in crate::leases::state) fn outwait_claims(&self, patience: &mut Patience) -> Option<()> {
+        let mut result = Some(());
+        self.for_each(&mut |roster| result = result.and_then(|()| roster.outwait_claims(patience)));
+        result
+    }
+
+    fn for_each(&self, visit: &mut dyn FnMut(&Roster<T>)) {
+        // SeqCst: pairs with each claim, and with the fences after a new roster or segment.
+        fence(Ordering::SeqCst);
+        self.directory.for_each(&self.hazards, &mut |roster| {
+            // SAFETY: all rosters of the directory have this type, and this one is protected.
+            visit(unsafe { roster.cast::<Roster<T>>().as_ref() });
+        });
+    }
+}
+
+impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident> + Send + Sync + 'static> Rosters<T> {
+    /// Returns about how much memory the rosters and the directory keep resident, with `per_roster` bytes for each roster
+    /// itself.
+    pub(in crate::leases::state) fn bytes(&self, per_roster: usize) -> usize {
+        let mut bytes = self.directory.bytes() + self.caches.get().map_or(0, size_of_val);
+        self.for_each(&mut |roster| bytes += per_roster + roster.segment_bytes());
+        bytes
+    }
+}
