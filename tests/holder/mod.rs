@@ -32,6 +32,7 @@ mod fast_path;
 mod runtimes;
 mod script;
 mod several;
+mod shrinking;
 mod shutdown;
 mod simulation;
 mod terms;

@@ -5,6 +5,7 @@ mod guarantees;
 mod readers;
 mod reports;
 mod requests;
+mod shrinking;
 mod simulation;
 mod timeouts;
 mod uses;

@@ -1,4 +1,5 @@
-//! Plain data under locks and leases, while bursts of other keys make the index grow and return to its first level.
+//! Plain data under locks and leases, while bursts of other keys make the index grow and return to its first level,
+//! and their memory is given back.
 //!
 //! The test's own atomics are all relaxed. So only the crate orders the accesses to plain data.
 
@@ -61,6 +62,8 @@ struct Subject<'a, G> {
     take: &'a (dyn Fn(u64) -> G + Sync),
     /// Asks for a key without waiting, and releases it.
     is_free: &'a (dyn Fn(u64) -> bool + Sync),
+    /// Calls `shrink_to_fit`, and returns `memory_bytes`.
+    shrink: &'a (dyn Fn() -> usize + Sync),
     /// Uses the counter of [`HOT`]. The number counts the thread's calls.
     compete: &'a (dyn Fn(&Counter, u64) + Sync),
 }
@@ -94,7 +97,10 @@ impl<G> Subject<'_, G> {
         drop(crowd);
         self.until_level(false, |number| assert!((self.is_free)(first + 1 + number % 8)));
 
-        // 3. Requests on the first level meet the guard above, and one inherits its key.
+        // 3. The free slots and the empty lines above become zeros. The next burst uses them again.
+        assert!((self.shrink)() > 0);
+
+        // 4. Requests on the first level meet the guard above, and one inherits its key.
         for _ in 0..4 {
             assert!(!(self.is_free)(first), "a key that is held above was granted");
         }
@@ -130,6 +136,10 @@ fn a_lock_excludes_across_growths_and_returns() {
         state: &lock,
         take: &|key| lock.lock(key).wait(),
         is_free: &|key| lock.try_lock(key).is_some(),
+        shrink: &|| {
+            lock.shrink_to_fit();
+            lock.memory_bytes()
+        },
         compete: &|counter, _| counter.increment(&lock.lock(HOT).wait()),
     }
     .run();
@@ -142,6 +152,10 @@ fn a_read_write_lock_excludes_across_growths_and_returns() {
         state: &lock,
         take: &|key| lock.write(key).wait(),
         is_free: &|key| lock.try_read(key).is_some(),
+        shrink: &|| {
+            lock.shrink_to_fit();
+            lock.memory_bytes()
+        },
         compete: &|counter, call| match call % 3 {
             0 => counter.increment(&lock.write(HOT).wait()),
             1 => _ = counter.read(&lock.read(HOT).wait()),
@@ -164,6 +178,10 @@ fn leases_exclude_across_growths_and_returns() {
         state: &leases,
         take: &|key| holder.acquire(key).wait().unwrap(),
         is_free: &|key| holder.acquire(key).if_free().wait().is_ok(),
+        shrink: &|| {
+            leases.shrink_to_fit();
+            leases.memory_bytes()
+        },
         compete: &|counter, _| counter.increment(&holder.acquire(HOT).wait().unwrap()),
     }
     .run();

@@ -6,6 +6,7 @@ mod huge_pages;
 #[cfg(not(leasehold_tiny))]
 mod idle;
 mod idle_hazards;
+mod leases_memory;
 mod lock;
 mod lock_free;
 mod log;

@@ -71,6 +71,7 @@ choice! {
         Holdings,
         // An index that has grown returns to its first level, or for one value in eight grows further. Any other grows.
         ChangeLevel(u8),
+        Shrink,
         // These change the rest of the run, so they happen only for one value in sixteen.
         ReadEnds(u8),
         Close(u8),

@@ -196,6 +196,7 @@ impl<'a> Run<'a> {
             Op::Owner(key) => self.owner(self.input.key(key)),
             Op::Holdings => self.holdings(),
             Op::ChangeLevel(it) if !self.input.shares_table => self.change_level(it),
+            Op::Shrink => self.shrink(),
             Op::ReadEnds(0..16) if self.ends.is_none() && !self.model.is_closed => {
                 self.check_ended();
                 let ended = self.model.select(|it| it.stage == Stage::Held && it.ended.is_some());
@@ -219,6 +220,14 @@ impl<'a> Run<'a> {
             self.returns += usize::from(!self.held.is_empty());
         }
         assert_eq!(active_level(&self.leases) > 0, self.is_on_top);
+    }
+
+    /// The model knows no memory, so this must change no outcome.
+    fn shrink(&mut self) {
+        self.leases.shrink_to_fit();
+        assert!(self.leases.memory_bytes() > 0);
+        // The index has returned if few keys are held.
+        self.is_on_top = active_level(&self.leases) > 0;
     }
 
     fn request(&mut self, name: usize, key: u8, kind: Kind, queues: bool) -> usize {

@@ -116,6 +116,8 @@ pub(crate) enum Action {
     DropHoard,
     /// Acquires, contends for and releases so many new keys, which fills pages.
     Churn(u64),
+    /// Calls `shrink_to_fit` and `memory_bytes`.
+    Shrink,
 }
 
 /// Returns a random script. Each has its own mix of actions: leaving some out lets queues grow deep, or lets leases stay
@@ -126,6 +128,8 @@ pub(crate) fn random(random: &mut Rng, length: usize) -> Vec<Action> {
 }
 
 /// Returns a script with a random mix, and one action for each seed. A fuzzer can then change one action at a time.
+///
+/// A shrink changes no outcome, so it takes no action's place. It follows one action in [`SHRINK_ONE_IN`].
 pub(crate) fn from_seeds(random: &mut Rng, seeds: &[u16]) -> Vec<Action> {
     let mix = Mix {
         keys: random.u64(1..=KEYS),
@@ -149,12 +153,18 @@ pub(crate) fn from_seeds(random: &mut Rng, seeds: &[u16]) -> Vec<Action> {
         let factor = if index < ALWAYS { random.usize(1..4) } else { *random.pick(&[0, 0, 1, 2]) };
         menu.extend(std::iter::repeat_n(make, weight * factor));
     }
-    let action = |&seed: &u16| {
+    let mut script = Vec::new();
+    for &seed in seeds {
         let random = &mut Rng::with_seed(seed.into());
-        random.pick(&menu)(random, &mix)
-    };
-    seeds.iter().map(action).collect()
+        script.push(random.pick(&menu)(random, &mix));
+        if seed % SHRINK_ONE_IN == 0 {
+            script.push(Action::Shrink);
+        }
+    }
+    script
 }
+
+const SHRINK_ONE_IN: u16 = 32;
 
 struct Mix {
     keys: u64,

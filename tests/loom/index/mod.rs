@@ -6,6 +6,7 @@ mod renewals;
 mod returns;
 mod rosters;
 mod rw_lock;
+mod shrinks;
 mod waits;
 mod watchers;
 

@@ -62,7 +62,7 @@ impl World {
         })
     }
 
-    fn assert_held(&self) {
+    pub(super) fn assert_held(&self) {
         assert!(!self.attempt()(), "key 1 was granted twice");
         assert!(!self.attempt_in_table()(), "key 1 was granted twice, in the table");
     }

@@ -20,7 +20,7 @@ mod pages;
 mod restarts;
 mod reuse;
 mod shared_thread;
-mod stalling;
+pub(crate) mod stalling;
 mod sweeper;
 mod sweeps;
 mod takeovers;

@@ -233,8 +233,11 @@ impl<'a, K: Numbered> Driver<'a, K> {
     fn act(&mut self, action: Action) {
         self.is_shaken |= self.trial.is_some();
         self.has_kept |= matches!(action, Action::RenewFor(..) | Action::RenewUntil(_));
-        self.is_prompt &=
-            self.is_swept || matches!(action, Action::Advance(_) | Action::Sweep | Action::Pass(_));
+        self.is_prompt &= self.is_swept
+            || matches!(
+                action,
+                Action::Advance(_) | Action::Sweep | Action::Pass(_) | Action::Shrink
+            );
         match action {
             Action::Poll(n) | Action::Migrate(n) | Action::Cancel(n) | Action::Complete(n) => {
                 if let Some(position) = n.checked_rem(self.jobs.len()) {
@@ -274,6 +277,10 @@ impl<'a, K: Numbered> Driver<'a, K> {
                 self.move_time(action);
             }
             Action::Hoard(..) | Action::DropHoard | Action::Churn(_) => self.use_other_keys(action),
+            Action::Shrink => {
+                self.call(|| self.subject.leases.shrink_to_fit());
+                assert!(self.subject.leases.memory_bytes() > 0);
+            }
             Action::DropEnds => {
                 let ends = self.ends.take();
                 self.call(|| drop(ends));

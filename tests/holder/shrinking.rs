@@ -1,0 +1,141 @@
+//! `shrink_to_fit` changes no lease, and `memory_bytes` shows what it has given back.
+
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+
+use support::growth::{FIRST_FILLER, GROWS_ONCE, active_level, crowd, growths};
+use support::keys::{Census, Odd, Op, has_acted, meanwhile};
+use support::schedules::repeats;
+use support::threads::spawn_in;
+use support::{RECLAIMED, TERM, Task, Tier, World};
+
+const BURST: u64 = 5 * GROWS_ONCE;
+/// Whether memory goes back, and is most of what `memory_bytes` counts.
+const SHOWS_MEMORY: bool = cfg!(all(target_os = "linux", not(leasehold_tiny)));
+
+#[test]
+fn survivors_keep_their_keys_waiters_and_deadlines() {
+    super::in_each_world(|world| {
+        let burst = crowd(&world.leases, BURST, &|key| key);
+        let hung = world.acquire("ann", 1);
+        let released = world.acquire("ann", 2);
+        let mut heirs = [1, 2].map(|key| Task::waiting(world.holder("bob").acquire(key)));
+        drop(burst);
+
+        world.leases.shrink_to_fit();
+        assert!(!world.is_free(1) && !world.is_free(2));
+        assert!(hung.check().is_ok());
+
+        let token = released.token();
+        drop(released);
+        assert!(heirs[1].run().unwrap().unwrap().token() > token);
+        world.jump(RECLAIMED + TERM / 8);
+        assert!(heirs[0].run().unwrap().unwrap().token() > hung.token());
+    });
+}
+
+#[test]
+fn the_index_returns_at_once_only_if_few_keys_are_held() {
+    let world = World::new();
+    let mut burst = crowd(&world.leases, BURST, &|key| key);
+    world.leases.shrink_to_fit();
+    assert_eq!(active_level(&world.leases), growths(&world.leases));
+    assert!((0..BURST).step_by(7).all(|number| !world.is_free(FIRST_FILLER + number)));
+
+    burst.drain(..burst.len() - 1);
+    world.leases.shrink_to_fit();
+    assert_eq!(active_level(&world.leases), 0);
+    assert!(!world.is_free(*burst[0].key()));
+
+    // Growth was paused only for the call.
+    let _next = crowd(&world.leases, BURST - 1, &|key| key);
+    assert!(active_level(&world.leases) > 0);
+}
+
+#[test]
+fn each_burst_is_given_back_and_takes_no_more_than_the_first() {
+    let world = World::new();
+    let holder = world.holder("ann");
+    let mut peaks = Vec::new();
+    for day in 0..3 {
+        let take = |number| holder.acquire(day * BURST + number).wait().unwrap();
+        let mut burst = Vec::from_iter((0..BURST).map(take));
+        let peak = world.leases.memory_bytes();
+        let hung = burst.pop().unwrap();
+        drop(burst);
+
+        world.leases.shrink_to_fit();
+        let left = world.leases.memory_bytes();
+        assert!(!SHOWS_MEMORY || left < peak / 5, "{left} of {peak} bytes are left");
+        assert!(!world.is_free(*hung.key()));
+        peaks.push(peak);
+    }
+    assert!(!SHOWS_MEMORY || peaks[2] < peaks[0] + peaks[0] / 10, "{peaks:?}");
+}
+
+#[test]
+fn many_middling_holders_give_their_slots_back() {
+    let world = World::shared();
+    let holders = Vec::from_iter((0..20).map(|_| world.holder("ann")));
+    let before = world.leases.memory_bytes();
+    // Requests that wait need slots, and no room in the table.
+    let _held = world.acquire("bob", 0);
+    for holder in &holders {
+        drop(Vec::from_iter((0..1_000).map(|_| Task::waiting(holder.acquire(0)))));
+    }
+    let kept = world.leases.memory_bytes() - before;
+    world.leases.shrink_to_fit();
+    let left = world.leases.memory_bytes() - before;
+    assert!(!SHOWS_MEMORY || left + 20 * 50_000 < kept, "{left} of {kept} bytes are left");
+}
+
+/// The request stalls in `Eq`, where it has its roster slot and no cell, like a thread that sleeps before it queues.
+#[test]
+fn a_blocked_request_does_not_keep_the_index() {
+    let census = Census::new();
+    let key = |number| Odd::new(number, &census);
+    let world = Rc::new(World::<Odd>::of(Tier::Fast));
+    let _held = world.holder("ann").acquire(key(1)).wait().unwrap();
+    drop(crowd(&world.leases, BURST, &key));
+
+    let request = world.holder("bob").acquire(key(1)).if_free();
+    let stalled = world.clone();
+    meanwhile(Op::Eq, move || {
+        let peak = stalled.leases.memory_bytes();
+        stalled.leases.shrink_to_fit();
+        let left = stalled.leases.memory_bytes();
+        assert!(!SHOWS_MEMORY || left < peak / 2, "{left} of {peak} bytes are left");
+    });
+    assert!(request.wait().is_err());
+    assert!(has_acted());
+}
+
+#[test]
+fn no_key_is_granted_twice_beside_bursts_and_two_shrinkers() {
+    let world = World::new();
+    let holder = world.holder("shared");
+    let is_done = AtomicBool::new(false);
+    let bursts = |first: u64| {
+        for _ in 0..repeats(10) {
+            let keys = first..first + GROWS_ONCE;
+            let held = Vec::from_iter(keys.clone().map(|key| holder.acquire(key).wait().unwrap()));
+            assert!(keys.into_iter().all(|key| holder.acquire(key).if_free().wait().is_err()));
+            assert!(held.iter().all(|lease| lease.check().is_ok()));
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 0..2 {
+            spawn_in(scope, || {
+                while !is_done.load(Relaxed) {
+                    world.leases.shrink_to_fit();
+                    thread::yield_now();
+                }
+            });
+        }
+        let workers = [0, GROWS_ONCE].map(|first| scope.spawn(move || bursts(first)));
+        let results = workers.map(|worker| worker.join());
+        is_done.store(true, Relaxed);
+        assert!(results.iter().all(Result::is_ok));
+    });
+}

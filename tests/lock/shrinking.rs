@@ -1,0 +1,60 @@
+//! The locks give back the memory of a burst, and keep their guards and values.
+
+use leasehold::{KeyedLock, KeyedRwLock, LockedMap};
+
+use crate::support::growth::GROWS_ONCE;
+
+const BURST: u64 = 5 * GROWS_ONCE;
+
+/// Locks a burst of keys, of which the last stays locked during a shrink.
+fn survives<G>(try_lock: impl Fn(u64) -> Option<G>, shrink: &dyn Fn(), bytes: &dyn Fn() -> usize) {
+    shrink();
+    assert_eq!(bytes(), 0, "a lock that was never used is unallocated");
+
+    let mut guards = Vec::from_iter((0..BURST).map(|key| try_lock(key).unwrap()));
+    let peak = bytes();
+    let survivor = guards.pop();
+    drop(guards);
+    shrink();
+    if cfg!(all(target_os = "linux", not(leasehold_tiny))) {
+        assert!(bytes() < peak / 5, "{} of {peak} bytes are left", bytes());
+    }
+
+    assert!(try_lock(BURST - 1).is_none());
+    drop(survivor);
+    assert!((0..BURST).step_by(99).all(|key| try_lock(key).is_some()));
+}
+
+#[test]
+fn a_lock_gives_back_a_burst() {
+    let lock = KeyedLock::<u64>::new();
+    survives(|key| lock.try_lock(key), &|| lock.shrink_to_fit(), &|| lock.memory_bytes());
+}
+
+#[test]
+fn a_read_write_lock_gives_back_a_burst() {
+    let lock = KeyedRwLock::<u64>::new();
+    survives(|key| lock.try_write(key), &|| lock.shrink_to_fit(), &|| lock.memory_bytes());
+}
+
+#[test]
+fn a_locked_map_gives_back_a_burst() {
+    let map = LockedMap::<u64, u64>::new();
+    survives(|key| map.try_lock(key), &|| map.shrink_to_fit(), &|| map.memory_bytes());
+}
+
+#[test]
+fn a_locked_map_counts_and_shrinks_the_storage_of_its_values() {
+    const VALUES: u64 = 50_000;
+    let map = LockedMap::<u64, u64>::new();
+    (0..VALUES).for_each(|key| *map.lock(key).wait() = Some(key));
+    assert!(map.memory_bytes() > 64 * VALUES as usize);
+
+    // Too many values stay for the tables to shrink by themselves.
+    let stays = |key: &u64| key % 5 == 0;
+    (0..VALUES).filter(|key| !stays(key)).for_each(|key| *map.lock(key).wait() = None);
+    let before = map.memory_bytes();
+    map.shrink_to_fit();
+    assert!(map.memory_bytes() < before);
+    assert!((0..VALUES).filter(stays).all(|key| *map.lock(key).wait() == Some(key)));
+}

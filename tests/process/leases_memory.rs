@@ -1,0 +1,134 @@
+//! What the OS sees when `Leases` give their memory back.
+#![cfg(all(target_os = "linux", target_env = "gnu", not(leasehold_tiny)))]
+
+use std::fs;
+
+use leasehold::{Holder, Lease};
+
+use super::rosters::resident_kib;
+use crate::support::{World, own_process};
+
+const BURST: u64 = 200_000;
+
+fn resident_bytes() -> usize {
+    // SAFETY: the call has no precondition.
+    unsafe { libc::malloc_trim(0) };
+    resident_kib() as usize * 1024
+}
+
+fn burst(holder: &Holder<u64>, count: u64) -> Vec<Lease<u64>> {
+    (0..count).map(|key| holder.acquire(key).wait().unwrap()).collect()
+}
+
+fn page_faults() -> i64 {
+    // SAFETY: zeroed memory is a valid `rusage`, which the call then fills.
+    let usage = unsafe {
+        let mut usage: libc::rusage = std::mem::zeroed();
+        libc::getrusage(libc::RUSAGE_SELF, &raw mut usage);
+        usage
+    };
+    usage.ru_minflt as _
+}
+
+/// Returns how many KiB of the process must not become huge pages: `VmFlags` of `proc_pid_smaps(5)`.
+fn kib_without_huge_pages() -> usize {
+    let mut size = 0;
+    let mut sum = 0;
+    for line in fs::read_to_string("/proc/self/smaps").unwrap().lines() {
+        let mut words = line.split_whitespace();
+        match words.next() {
+            Some("Size:") => size = words.next().unwrap().parse().unwrap(),
+            Some("VmFlags:") if words.any(|flag| flag == "nh") => sum += size,
+            _ => {}
+        }
+    }
+    sum
+}
+
+/// An emulator has memory of its own in the process, and ignores some advice.
+fn is_emulated() -> bool {
+    std::env::var_os("LEASEHOLD_RUNNER").is_some()
+}
+
+/// Returns whether the OS gives huge pages unasked. They make memory resident that was never used.
+fn has_huge_pages_always() -> bool {
+    let setting = fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
+    setting.is_ok_and(|setting| setting.contains("[always]"))
+}
+
+fn gauge_follows_the_resident_memory(take: fn(&World, &Holder<u64>, u64) -> Lease<u64>) {
+    if is_emulated() || has_huge_pages_always() {
+        return;
+    }
+    let mut leases = Vec::from_iter((0..BURST).map(|_| None));
+    let start = resident_bytes();
+    let world = World::new();
+    let holder = world.holder("ann");
+    let measure = || {
+        let resident = resident_bytes().saturating_sub(start);
+        let gauge = world.leases.memory_bytes();
+        assert!(gauge.abs_diff(resident) < resident / 5 + (1 << 20), "{gauge} for {resident}");
+        resident
+    };
+    for (key, lease) in (0..).zip(&mut leases) {
+        *lease = Some(take(&world, &holder, key));
+    }
+    let peak = measure();
+
+    // One worker hangs.
+    let _hung = leases.last_mut().unwrap().take();
+    leases.fill_with(|| None);
+    world.leases.shrink_to_fit();
+    let left = measure();
+    assert!(left < peak / 8, "{left} of {peak} bytes are left");
+}
+
+#[test]
+fn a_holders_burst_goes_back_to_the_os() {
+    own_process!();
+    gauge_follows_the_resident_memory(|_, holder, key| holder.acquire(key).wait().unwrap());
+}
+
+#[test]
+fn a_burst_of_holders_goes_back_to_the_os() {
+    own_process!();
+    gauge_follows_the_resident_memory(|world, _, key| world.acquire("bob", key));
+}
+
+/// Otherwise the kernel would refill them in the background. The advice costs mappings, so small allocations get none.
+#[test]
+fn only_large_discarded_allocations_decline_huge_pages() {
+    own_process!();
+    if is_emulated() || !fs::exists("/sys/kernel/mm/transparent_hugepage").unwrap() {
+        return;
+    }
+    let world = World::new();
+    let holder = world.holder("ann");
+    let before = kib_without_huge_pages();
+    drop(burst(&holder, 10_000));
+    world.leases.shrink_to_fit();
+    assert_eq!(kib_without_huge_pages(), before);
+
+    drop(burst(&holder, BURST));
+    world.leases.shrink_to_fit();
+    // The index has 10 MiB in large levels, and the roster 19 in large segments.
+    let declined = kib_without_huge_pages() - before;
+    assert!(declined > 26 << 10, "{declined} KiB");
+}
+
+#[test]
+fn neither_a_second_call_nor_the_drop_touches_what_was_given_back() {
+    own_process!();
+    let world = World::new();
+    let holder = world.holder("ann");
+    drop(burst(&holder, BURST));
+    world.leases.shrink_to_fit();
+
+    let before = page_faults();
+    world.leases.shrink_to_fit();
+    assert!(world.leases.memory_bytes() > 0);
+    drop((holder, world));
+    // The burst had about 7,000 pages of 4 KiB.
+    let faults = page_faults() - before;
+    assert!(is_emulated() || faults < 300, "{faults} page faults");
+}
