@@ -18,8 +18,8 @@ mod tests;
 use core::convert::identity;
 use core::ops::{Deref, Index, IndexMut};
 
-use self::bucket::Link;
-use self::buckets::Buckets;
+use self::bucket::{Bucket, Link};
+use self::buckets::{Buckets, LOAD_MAX};
 use super::slots::Slots;
 
 /// Identifies an entry. Unlike a position, it is never reused.
@@ -44,7 +44,7 @@ pub(crate) struct KeyIndex<T> {
 
 impl<T> KeyIndex<T> {
     /// About how much memory an entry takes, with its share of the buckets.
-    pub(crate) const ENTRY_BYTES: usize = size_of::<Node<T>>() + 2 * size_of::<Link>();
+    pub(crate) const ENTRY_BYTES: usize = size_of::<Node<T>>() + size_of::<Bucket>() / LOAD_MAX;
 
     pub(crate) fn new() -> Self {
         Self { nodes: Slots::default(), buckets: Buckets::new(), last_serial: 0 }

@@ -3,6 +3,7 @@
 use super::holder::Holder;
 use super::leases::Leases;
 use crate::key::Key;
+use crate::leases::state::shrink::Expiry;
 
 impl<K: Key> Leases<K> {
     /// Gives the memory that a burst of leases has left behind back to the OS.
@@ -20,7 +21,7 @@ impl<K: Key> Leases<K> {
     /// This memory stays:
     ///
     /// - A few OS pages for each lease that is still held, and up to 128 slots for each holder that is alive.
-    /// - The schedule of the index, which is a sixteenth of its peak, and 8 bytes for each holder at the peak.
+    /// - The pages with which the index and the table began, and 8 bytes for each holder at the peak.
     /// - Up to 48 bytes for each lease of the burst that has waited, or was watched or renewed, until its holder is dropped.
     /// - What the allocator keeps of freed keys and holders.
     ///
@@ -60,7 +61,7 @@ impl<K: Key> Leases<K> {
     /// See [`shrink_to_fit`](Self::shrink_to_fit).
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        self.state().memory_bytes()
+        self.state().memory_bytes(Expiry::ByScans)
     }
 }
 
@@ -70,11 +71,8 @@ impl<K: Key> Holder<K> {
         self.state().leases.shrink_to_fit();
     }
 
-    /// Like [`Leases::memory_bytes`], for the holder of a keyed lock. Its guards ask for no scans, so the dues stay untouched.
+    /// Like [`Leases::memory_bytes`], for the holder of a keyed lock.
     pub(crate) fn lock_bytes(&self) -> usize {
-        let leases = &self.state().leases;
-        // The dues are read first, as a growth adds to both.
-        let dues = leases.index().due_bytes();
-        leases.memory_bytes() - dues
+        self.state().leases.memory_bytes(Expiry::Never)
     }
 }

@@ -8,7 +8,9 @@
 //! due once. After the reset it only ever lowers a due, so it overwrites no concurrent request.
 
 use core::num::NonZeroU64;
+use core::ops::Range;
 
+use crate::mem::discard::{Items, os_page};
 use crate::mem::prefetch::prefetch;
 use crate::mem::zeroed::zeroed;
 use crate::sync::atomic::{AtomicU64, Ordering, fence};
@@ -158,11 +160,6 @@ impl Dues {
         }
     }
 
-    #[inline]
-    pub(super) fn bytes(&self) -> usize {
-        size_of_val(&*self.lines) + size_of_val(&*self.groups)
-    }
-
     #[inline(always)]
     pub(super) fn prefetch(&self, line: usize) {
         prefetch(self.lines.as_ptr().wrapping_add(line / LINES_PER_DUE));
@@ -268,5 +265,49 @@ impl Dues {
         }
         self.groups[group].lower(earliest);
         requests.timer
+    }
+}
+
+// ---- giving memory back -----------------------------------------------------------------------------
+
+/// Returns the positions of the dues that only some lines use.
+#[inline]
+fn dues_within(lines: Range<usize>) -> Range<usize> {
+    let start = lines.start.div_ceil(LINES_PER_DUE);
+    start..start.max(lines.end / LINES_PER_DUE)
+}
+
+impl Dues {
+    /// Gives back the whole OS pages among the dues of some lines.
+    ///
+    /// # Safety
+    ///
+    /// The lines stay empty until this returns.
+    #[inline]
+    pub(super) unsafe fn discard(&self, lines: Range<usize>) {
+        let items = Items::of(&self.lines);
+        // SAFETY: a due is an atomic, and zero is `NEVER`. A scan, or a lease that has just lost its cell, may still write
+        // one. But no lease needs a scan of an empty line, so nothing depends on whether that write lasts.
+        unsafe { items.discard(dues_within(lines), &|at, words| words.atomic(&self.lines[at].0)) };
+    }
+
+    /// Like [`Items::forbid_huge_pages`], if the dues are large.
+    #[inline]
+    pub(super) fn forbid_huge_pages(&self) {
+        let items = Items::of(&self.lines);
+        if items.is_large() {
+            items.forbid_huge_pages();
+        }
+    }
+
+    /// Returns how many bytes [`discard`](Self::discard) gives back for some lines.
+    #[inline]
+    pub(super) fn discarded_bytes(&self, lines: Range<usize>) -> usize {
+        Items::of(&self.lines).os_pages(dues_within(lines), os_page()).len()
+    }
+
+    #[inline]
+    pub(super) fn bytes(&self) -> usize {
+        size_of_val(&*self.lines) + size_of_val(&*self.groups)
     }
 }

@@ -45,6 +45,20 @@ impl<'a> OsPages<'a> {
         &self.lines[self.positions(page..page + 1)]
     }
 
+    /// Visits each longest run of pages that `is_in` accepts.
+    #[inline]
+    pub(super) fn for_each_run(
+        self,
+        is_in: &dyn Fn(usize) -> bool,
+        visit: &mut dyn FnMut(Range<usize>),
+    ) {
+        let mut next = 0;
+        while let Some(start) = (next..self.len()).find(|page| is_in(*page)) {
+            next = (start + 1..self.len()).find(|page| !is_in(*page)).unwrap_or(self.len());
+            visit(start..next);
+        }
+    }
+
     /// Gives back some consecutive pages. Returns `false` if the OS has kept them.
     ///
     /// # Safety

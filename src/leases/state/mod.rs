@@ -21,7 +21,7 @@ pub(super) mod remote_grant;
 pub(super) mod roster;
 mod rosters;
 pub(super) mod seam;
-mod shrink;
+pub(super) mod shrink;
 pub(super) mod tenure;
 pub(super) mod unshared;
 

@@ -9,6 +9,14 @@ use super::leases::LeasesState;
 use super::roster::Roster;
 use crate::key::Key;
 
+/// How the leases in an index expire.
+#[derive(Clone, Copy)]
+pub(in crate::leases) enum Expiry {
+    ByScans,
+    /// They are the guards of a keyed lock, so the dues of the index stay untouched.
+    Never,
+}
+
 impl<K: Key> LeasesState<K> {
     pub(in crate::leases) fn shrink_to_fit(&self) {
         // Neither the rosters nor the index run code of the user's.
@@ -27,11 +35,16 @@ impl<K: Key> LeasesState<K> {
         }
     }
 
-    pub(in crate::leases) fn memory_bytes(&self) -> usize {
+    pub(in crate::leases) fn memory_bytes(&self, expiry: Expiry) -> usize {
         // Nearly every roster belongs to a holder or a lane.
         let per_roster = arc_bytes::<Roster<TenureData<K>>>() + arc_bytes::<HolderState<K>>();
         let mut bytes = size_of::<Self>() + self.rosters.bytes(per_roster);
-        bytes += self.index.as_ref().map_or(0, |index| index.bytes());
+        if let Some(index) = self.index.as_ref().map(|index| index.bytes()) {
+            bytes += match expiry {
+                Expiry::ByScans => index.lines + index.dues,
+                Expiry::Never => index.lines,
+            };
+        }
         bytes += self.queues.get().map_or(0, |queues| queues.bytes());
         bytes += self.backends().map(|backend| backend.bytes()).sum::<usize>();
         bytes + self.local().map_or(0, |table| table.shrinker().memory_bytes())

@@ -15,7 +15,7 @@ use loom::sync::mpsc;
 use loom::thread;
 
 use super::queues::Task;
-use super::{LONGEST, TERM, World};
+use super::{LONGEST, RECLAIMED, TERM, TICK, World};
 use crate::support::{Racer, explore};
 use crate::table::stalling::{cancel_stall, results_of};
 
@@ -307,6 +307,27 @@ fn a_new_growth_and_a_grant_against_a_shrink() {
         world.leases.shrink_to_fit();
         world.assert_stays_held();
         outcomes.reach("found");
+    });
+}
+
+/// A shrink discards the dues of empty lines, also while a scan writes them. It must never lose that of a lease.
+#[test]
+fn a_lease_expires_after_a_shrink_beside_its_grant_and_a_scan() {
+    explore(2, &["reclaimed"], |outcomes| {
+        let world = World::after_burst();
+        world.make_scan_due(11 * TICK);
+        let (other, sweep) = (world.clone(), world.sweeper());
+        let scan_and_take = move || {
+            sweep();
+            other.leases.grow_index();
+            other.take(1)
+        };
+        let (_hung, ()) = outcomes.race_two(scan_and_take, world.shrinker());
+        world.leases.shrink_to_fit();
+        world.clock.advance(RECLAIMED);
+        world.sweeper()();
+        assert_eq!(world.leases.stats().expirations, 1);
+        outcomes.reach("reclaimed");
     });
 }
 

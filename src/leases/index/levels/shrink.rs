@@ -7,13 +7,14 @@
 //! 1. pauses growth, so that the inactive levels stay inactive;
 //! 2. waits for every claimed roster slot, and scans the hazard pointers. A request announces itself in one of these two
 //!    ways, and then confirms its level before it writes to an empty line;
-//! 3. discards the OS pages of the inactive levels on which all lines are empty and unprotected.
+//! 3. discards the OS pages of the inactive levels on which all lines are empty and unprotected, and the dues of
+//!    those lines.
 //!
-//! "Giving memory back" in `docs/internals/index.md` has the proof. The dues are never discarded, as a scan or a lease
-//! that has just expired may write them at any time.
+//! "Giving memory back" in `docs/internals/index.md` has the proof.
 //!
 //! All functions are `#[inline]`, so that only the programs that call them compile them.
 
+use core::mem;
 use core::ops::ControlFlow;
 use core::ptr::NonNull;
 
@@ -157,7 +158,7 @@ impl Index {
         })
     }
 
-    /// Discards the OS pages of a level on which all lines are empty and unprotected.
+    /// Discards the OS pages of a level on which all lines are empty and unprotected, and their dues.
     ///
     /// # Safety
     ///
@@ -170,45 +171,58 @@ impl Index {
             |line: &Line| line.is_empty() && !protected.contains(NonNull::from(line).cast());
         let can_go = |page| !discarded.contains(page) && pages.lines_on(page).iter().all(is_unused);
 
-        let items = Items::of(&self.level(number).lines);
-        let mut allows_huge_pages = items.is_large();
-        let mut next = 0;
-        while let Some(start) = (next..pages.len()).find(|page| can_go(*page)) {
-            // One system call serves a whole run of pages.
-            next = (start + 1..pages.len()).find(|page| !can_go(*page)).unwrap_or(pages.len());
-            if core::mem::take(&mut allows_huge_pages) {
+        // The lines first. One system call serves a whole run of pages.
+        let level = self.level(number);
+        let items = Items::of(&level.lines);
+        let mut is_first_run = true;
+        pages.for_each_run(&can_go, &mut |run| {
+            if mem::take(&mut is_first_run) && items.is_large() {
                 items.forbid_huge_pages();
+                level.dues.forbid_huge_pages();
             }
             // SAFETY: the lines are empty, and by the contract no request writes to an empty, unprotected line.
-            if unsafe { pages.discard(start..next) } {
-                discarded.add(start..next);
+            if unsafe { pages.discard(run.clone()) } {
+                discarded.add(run);
             }
-        }
+        });
+
+        // An OS page of dues serves many pages of lines, some of which an earlier call may have discarded.
+        pages.for_each_run(&|page| discarded.contains(page), &mut |run| {
+            // SAFETY: discarded lines stay empty while their level is dormant.
+            unsafe { level.dues.discard(pages.positions(run)) };
+        });
     }
 }
 
 // ---- measuring --------------------------------------------------------------------------------------
 
-impl Index {
-    /// Returns about how much memory the index keeps resident. Hashes are uniform, so a level that has been active counts
-    /// in full.
-    #[inline]
-    pub(crate) fn bytes(&self) -> usize {
-        let levels = self.levels();
-        let mut lines = LINES[0];
-        for number in 1..=levels.top() {
-            let pages = self.os_pages(number);
-            for page in (0..pages.len()).filter(|page| !self.is_discarded(levels, number, *page)) {
-                lines += pages.lines_on(page).len();
-            }
-        }
-        lines * size_of::<Line>() + self.due_bytes()
-    }
+/// About how much memory the parts of an index keep resident.
+pub(crate) struct IndexBytes {
+    pub(crate) lines: usize,
+    /// This holds only if the leases ask for scans.
+    pub(crate) dues: usize,
+}
 
-    /// Returns the share of the dues in [`bytes`](Self::bytes).
+impl Index {
+    /// Measures the index. Hashes are uniform, so a level that has been active counts in full.
     #[inline]
-    pub(crate) fn due_bytes(&self) -> usize {
-        (0..=self.levels().top()).map(|number| self.level(number).dues.bytes()).sum()
+    pub(crate) fn bytes(&self) -> IndexBytes {
+        let levels = self.levels();
+        let mut bytes =
+            IndexBytes { lines: size_of_val(&*self.first.lines), dues: self.first.dues.bytes() };
+        for number in 1..=levels.top() {
+            let level = self.level(number);
+            bytes.lines += size_of_val(&*level.lines);
+            bytes.dues += level.dues.bytes();
+
+            let pages = self.os_pages(number);
+            pages.for_each_run(&|page| self.is_discarded(levels, number, page), &mut |run| {
+                let positions = pages.positions(run);
+                bytes.lines -= positions.len() * size_of::<Line>();
+                bytes.dues -= level.dues.discarded_bytes(positions);
+            });
+        }
+        bytes
     }
 }
 
