@@ -239,7 +239,8 @@ fn a_shrinker_stalls_during_a_growth_and_a_grant() {
 
 fn request_against_a_shrink(term: Duration) {
     fence_hazard_pointers();
-    explore(2, &["found"], move |outcomes| {
+    // The request stalls before its write, the shrinker after its read, and the request again before it backs off.
+    explore(3, &["found"], move |outcomes| {
         let world = World::after_burst();
         let bob = world.leases.holder("bob", term);
         let (_lease, ()) =
