@@ -33,7 +33,7 @@ impl<Q> Shelf<Q> {
     /// Returns about how much memory the shelf uses.
     pub(super) fn bytes(&self) -> usize {
         // Each of the two maps takes about four words per queue.
-        self.entries.len() * (size_of::<Shelved<Q>>() + 8 * size_of::<u64>())
+        self.entries.len() * (size_of::<Shelved<Q>>() + 2 * size_of::<[u64; 4]>())
     }
 
     pub(super) fn insert(&mut self, cell: Cell, tick: u64, queue: Q) {

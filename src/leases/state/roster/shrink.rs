@@ -59,8 +59,8 @@ impl<T: Pooled> Roster<T> {
             let items = Items::of(&segment.slots);
             // SAFETY: the caller is the only shrinker, and the head of this file shows the conditions.
             unsafe {
-                segment.reserve.discard(items, &|at, words| segment.slots[at].name_words(words))
-            };
+                segment.reserve.discard(items, &|at, words| segment.slots[at].name_words(words));
+            }
         });
     }
 
