@@ -129,8 +129,11 @@ fn for_each_stall(model: impl Fn(usize) -> bool + Clone + Send + Sync + 'static)
     assert!((0..).take_while(|loads| has_stalled(*loads)).count() > 3);
 }
 
-/// Stalls a request at each load. `prepare` returns its holder, and the leases that keep other slots in use.
-fn stalled_request(prepare: fn(&World) -> (Holder<u64>, Vec<Lease<u64>>)) {
+/// A holder, and the leases that keep its first slots in use.
+type Prepared = (Holder<u64>, Vec<Lease<u64>>);
+
+/// Stalls a request of a holder at each load.
+fn stalled_request(prepare: fn(&World) -> Prepared) {
     for in_discard in LOADS_IN_DISCARD {
         for_each_stall(move |loads| {
             let world = World::new();
@@ -146,7 +149,7 @@ fn stalled_request(prepare: fn(&World) -> (Holder<u64>, Vec<Lease<u64>>)) {
     }
 }
 
-fn with_leases(holder: Holder<u64>, count: u64) -> (Holder<u64>, Vec<Lease<u64>>) {
+fn with_leases(holder: Holder<u64>, count: u64) -> Prepared {
     let leases = (2..2 + count).map(|key| holder.acquire(key).wait().unwrap()).collect();
     (holder, leases)
 }
@@ -350,7 +353,8 @@ fn two_shrinks_keep_a_lease_above() {
 #[test]
 fn slots_are_reused_during_a_shrink() {
     explore(2, &["held"], |outcomes| {
-        let world = World::new();
+        // Without an index, as the fence after taking a cell would order the request's write to its slot.
+        let world = World::with(|table| table.clone().into());
         let (bob, _others) = with_leases(world.holder_with_slots(4), 2);
         let reuse = move || {
             drop(bob.acquire(1).wait().unwrap());
