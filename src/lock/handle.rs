@@ -185,7 +185,7 @@ macro_rules! size {
 
         /// Gives the memory that a burst of keys has left behind back to the OS, like [`Leases::shrink_to_fit`].
         ///
-        /// Other threads can lock and unlock meanwhile. The call blocks its own thread, for about a tenth of a second after
+        /// Other threads can lock and unlock meanwhile. The call blocks its own thread, for up to half a second after
         /// a million keys, so keep it off an async executor. A lock that was never used stays unallocated.
         ///
         /// # Example

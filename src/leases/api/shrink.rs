@@ -14,7 +14,7 @@ impl<K: Key> Leases<K> {
     /// [remote leases](Self::on), it covers what is in this process.
     ///
     /// Other threads can use the leases meanwhile, and no lease, token or waiter is affected. The call blocks its own
-    /// thread, for about a tenth of a second after a million leases, so keep it off an async executor. Concurrent calls
+    /// thread, for up to half a second after a million leases, so keep it off an async executor. Concurrent calls
     /// take turns, and one that has waited for a second leaves the work to the other.
     ///
     /// Memory goes back on Linux and Android. On every system, requests regain their speed at once if few keys are held.
