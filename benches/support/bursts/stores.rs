@@ -96,6 +96,14 @@ impl<K: BenchKey> Store for OneHolder<K> {
     fn take(&self, key: K) -> Lease<K> {
         self.0.acquire(&key).wait().expect("the key is new")
     }
+
+    fn shrink(&self) {
+        self.0.leases().shrink_to_fit();
+    }
+
+    fn reported_bytes(&self) -> Option<usize> {
+        Some(self.0.leases().memory_bytes())
+    }
 }
 
 /// Has a holder per request.
@@ -106,6 +114,14 @@ impl<K: BenchKey> Store for Leases<K> {
     fn take(&self, key: K) -> Lease<K> {
         self.holder("worker", TERM).acquire(&key).wait().expect("the key is new")
     }
+
+    fn shrink(&self) {
+        self.shrink_to_fit();
+    }
+
+    fn reported_bytes(&self) -> Option<usize> {
+        Some(self.memory_bytes())
+    }
 }
 
 impl<K: BenchKey> Store for KeyedLock<K> {
@@ -114,6 +130,14 @@ impl<K: BenchKey> Store for KeyedLock<K> {
 
     fn take(&self, key: K) -> Guard<K> {
         self.lock(key).wait()
+    }
+
+    fn shrink(&self) {
+        self.shrink_to_fit();
+    }
+
+    fn reported_bytes(&self) -> Option<usize> {
+        Some(self.memory_bytes())
     }
 }
 
@@ -124,6 +148,14 @@ impl<K: BenchKey> Store for KeyedRwLock<K> {
     fn take(&self, key: K) -> WriteGuard<K> {
         self.write(key).wait()
     }
+
+    fn shrink(&self) {
+        self.shrink_to_fit();
+    }
+
+    fn reported_bytes(&self) -> Option<usize> {
+        Some(self.memory_bytes())
+    }
 }
 
 /// Stores no value, like the `lockmap` below.
@@ -133,6 +165,14 @@ impl<K: BenchKey> Store for LockedMap<K, u64> {
 
     fn take(&self, key: K) -> ValueGuard<K, u64> {
         self.lock(key).wait()
+    }
+
+    fn shrink(&self) {
+        self.shrink_to_fit();
+    }
+
+    fn reported_bytes(&self) -> Option<usize> {
+        Some(self.memory_bytes())
     }
 }
 
