@@ -226,7 +226,7 @@ fn acquired(found: word::AcquireStep) -> Outcome {
             Outcome::Buried { next: next.bits(), ended: ended.map(Cause::from) }
         }
         word::AcquireStep::Dead => Outcome::Dead,
-        word::AcquireStep::Refused => Outcome::Refused,
+        word::AcquireStep::Rejected => Outcome::Refused,
         word::AcquireStep::Waited => Outcome::Waited,
         word::AcquireStep::Frozen => Outcome::Frozen,
     }
