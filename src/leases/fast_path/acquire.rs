@@ -208,7 +208,7 @@ fn start_in_table<K: Key>(claim: ClaimedSlot<K>, key: K, hash: KeyHash) -> Start
     Ok(Tenure::attempt(tenure, asked)?)
 }
 
-/// Repeats the first attempt of a request that has found its key [busy](FirstTry::Rejected) in the table.
+/// Repeats the first attempt of a request that the table has [rejected](FirstTry::Rejected).
 pub(crate) fn retry_in_table<K: Key>(tenure: Tenure<K>) -> Started<K> {
     let state = tenure.state();
     if state.is_untouched_request() {

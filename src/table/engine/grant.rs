@@ -451,7 +451,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     #[cold]
     pub(crate) fn end_waited(&self, shard: &Shard<K>, page: &Page<K>, ctx: &Ctx<'_, K, S>) {
         for (index, word) in page.slots().iter().map(Slot::word).enumerate() {
-            if word.is_reclaimable(page.time(ctx.now)) && word.is_waited() && !word.is_frozen() {
+            // The flag comes first, as a full table tests every slot and reading the page's time costs more.
+            if word.is_waited() && word.is_reclaimable(page.time(ctx.now)) && !word.is_frozen() {
                 let found = SlotRef::new(page, index, word);
                 let from = HandOverFrom::Lease(Cause::Expired);
                 if let Ok(mut handed_over) = shard.hand_over(&found, from, ctx) {
