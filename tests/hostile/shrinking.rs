@@ -119,3 +119,67 @@ fn a_key_may_shrink_the_table_in_any_call() {
     assert_eq!(table.len(), survivors.len() + leases.len());
     assert!(survivors.iter().all(|&grant| table.check(grant).is_ok()));
 }
+
+/// Runs `work` on a thread until it first clones a key. The result lets it finish.
+#[cfg(not(leasehold_tiny))]
+fn stall_in_a_clone(work: impl FnOnce() + Send + 'static) -> impl FnOnce() {
+    let (stall, has_stalled) = std::sync::mpsc::channel();
+    let (resume, is_resumed) = std::sync::mpsc::channel();
+    let thread = spawn(move || {
+        meanwhile(Op::Clone, move || {
+            stall.send(()).unwrap();
+            is_resumed.recv().unwrap();
+        });
+        work();
+    });
+    has_stalled.recv().expect("the thread clones a key");
+    move || {
+        resume.send(()).unwrap();
+        thread.join().unwrap();
+    }
+}
+
+/// A late replacer's draft can be in the memory of the page that has won meanwhile, and was replaced in its turn.
+#[test]
+#[cfg(not(leasehold_tiny))]
+fn a_page_has_one_winner_after_an_aborted_merge() {
+    for traffic in 0..16 {
+        let (clock, census) = (ManualClock::new(), Census::new());
+        // A page whose keys need no drop is reused at once.
+        let key = |id| std::mem::ManuallyDrop::new(Odd::new(id, &census));
+        let table = build(&clock, |setup| setup.small().shards(1).sweep_by_hand());
+        let _ends = table.subscribe(1_024).unwrap();
+        let hold = |id| table.try_acquire(&key(id), holder(1), HOUR).unwrap();
+        let grants = Vec::from_iter((0..SLOTS + 4).map(|id| hold(id).into_grant()));
+        // Keep two leases of the lower page, and one of the upper.
+        let by_hash = Vec::from_iter(table.iter().map(|(key, _)| grants[key.id as usize]));
+        let [lasting, expiring, ref others @ .., upper] = by_hash[..] else { unreachable!() };
+        others.iter().for_each(|&grant| table.release(grant).unwrap());
+        table.renew(lasting, 3 * HOUR).unwrap();
+
+        // The upper page is replaced alone, so the merge aborts with its proposal in the lower one.
+        let other: Table<std::mem::ManuallyDrop<Odd>> = table.clone();
+        let finish_shrink = stall_in_a_clone(move || other.shrink_to_fit());
+        table.renew(upper, 3 * HOUR).unwrap();
+
+        // A renewal helps with the lower page. It stalls at the expired lease's event, before it has a draft.
+        clock.advance(2 * HOUR);
+        let other = table.clone();
+        let finish_renewal = stall_in_a_clone(move || other.renew(lasting, 3 * HOUR).unwrap());
+
+        // The shrinker wins, and later its copy becomes a spare page.
+        finish_shrink();
+        for id in 0..traffic {
+            drop(hold(1_000 + id));
+            if id % 4 == 0 {
+                table.shrink_to_fit();
+            }
+        }
+        finish_renewal();
+
+        assert_eq!(expired(&table), 1, "after {traffic} keys");
+        assert!(table.check(expiring).is_err());
+        let later = Vec::from_iter((2_000..2_000 + 8 * SLOTS).map(hold));
+        assert_eq!(table.len(), later.len() + 2);
+    }
+}

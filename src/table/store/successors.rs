@@ -91,9 +91,15 @@ impl Succession {
     #[cold]
     pub(crate) fn overrule(&self, own: Successors) -> bool {
         let Some(proposal) = &self.proposal else { return false };
-        // Each draft has its own pages, so the winner of the box knows itself by them.
-        proposal.outcome.decide(Verdict::Aborted) == Verdict::Aborted
-            && proposal.instead.get_or_init(|| own).low == own.low
+        if proposal.outcome.decide(Verdict::Aborted) == Verdict::Committed {
+            return false;
+        }
+        // An earlier winner's page may have been retired since, and be the caller's draft now.
+        if proposal.instead.get().is_some() {
+            return false;
+        }
+        // The caller has had its draft since the box was empty, so no other winner has that address.
+        proposal.instead.get_or_init(|| own).low == own.low
     }
 }
 
