@@ -85,6 +85,7 @@ pub(crate) fn watch() {
 /// Holds off forks, and other threads that do so, until it is dropped. So no child inherits the work half done.
 ///
 /// The work is short, runs no code of the user, and makes no second guard. Only Linux and Android have this.
+/// A fork that races with the first guard of a process can miss it, and the child then blocks in its next one.
 pub(crate) struct NoFork(PhantomData<*const ()>);
 
 impl NoFork {

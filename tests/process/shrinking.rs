@@ -2,7 +2,8 @@
 #![cfg(all(target_os = "linux", not(leasehold_tiny)))]
 
 use std::fs;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
 use super::fork::succeeds_in_child;
 use super::huge_pages::bytes_with_flag;
@@ -10,6 +11,7 @@ use crate::support::own_process;
 use crate::support::table::*;
 use crate::support::threads::spawn_in;
 use leasehold::clock::ManualClock;
+use leasehold::table::{Causes, EndCause, EndEvent, WeakLeaseTable};
 
 const MIB: usize = 1 << 20;
 /// Some fifteen megabytes, so that several chunks are huge pages.
@@ -59,6 +61,40 @@ fn the_os_gets_what_the_table_stops_counting_and_the_drop_touches_none_of_it() {
         "{} faults",
         page_faults() - faults
     );
+}
+
+/// The burst and the call are within a sweep, so all pages stay listed and no chunk can be discarded.
+#[test]
+fn a_shrink_that_must_keep_a_chunk_leaves_its_unused_pages_untouched() {
+    own_process!();
+    let clock = ManualClock::new();
+    let own = Arc::new(OnceLock::<WeakLeaseTable<u64, _, _>>::new());
+    let rise = Arc::new(AtomicUsize::new(usize::MAX));
+    let (found, measured) = (own.clone(), rise.clone());
+    let shrink = move |_: &EndEvent<u64>| {
+        let table: Table = found.get().unwrap().upgrade().unwrap();
+        // Stop right after the table has added a large chunk.
+        let mut leases = Vec::new();
+        let mut bytes = table.memory_bytes();
+        while bytes < 4 * MIB || table.memory_bytes() < bytes + MIB / 2 {
+            bytes = table.memory_bytes();
+            leases.push(table.try_acquire(&(leases.len() as u64), holder(1), HOUR).unwrap());
+        }
+        drop(leases);
+        let before = resident();
+        table.shrink_to_fit();
+        measured.store(resident().saturating_sub(before), Relaxed);
+    };
+    let causes = Causes::ALL.without(EndCause::Released);
+    let table: Table = build(&clock, |setup| {
+        setup.shards(8).huge_pages(false).sweep_by_hand().events(causes).listener(shrink)
+    });
+    own.set(table.downgrade()).unwrap();
+    table.try_acquire(&u64::MAX, holder(1), SEC).unwrap().into_grant();
+    clock.advance(2 * SEC);
+    while table.sweep(usize::MAX).unwrap().more {}
+    let rise = rise.load(Relaxed);
+    assert!(rise < MIB / 4, "{rise} more bytes");
 }
 
 /// The kernel would otherwise fill the discarded ranges again within minutes.

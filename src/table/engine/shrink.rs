@@ -4,7 +4,7 @@
 //! 2. [Park](crate::table::store::memory::arena::release) the spare pages.
 //! 3. Move the pages in use to the memory that was allocated first, as the OS takes only whole pages of its own.
 //! 4. Take the parked pages off the stack of due pages, and [trim the sweeper's schedule](schedule).
-//! 5. Discard the parked pages.
+//! 5. Discard the parked pages, and those that were never used.
 //!
 //! One thread at a time does this. It has two pages or one batch of spare ones in hand, so a stall or a panic withholds
 //! little, and a later call continues from whatever it has left.
@@ -120,7 +120,6 @@ impl<K: Key> Shrinker<'_, K> {
             // 2. Park.
             let mut chunks = ChunkMap::new(self.arena);
             self.arena.park_spare(&mut chunks, self.stripes);
-            self.arena.park_fresh(&mut chunks);
             // 3. Move, and park the memory that this frees.
             if self.move_pages_down(&mut chunks) {
                 self.drop_stale_keys();
@@ -133,6 +132,7 @@ impl<K: Key> Shrinker<'_, K> {
 
         // 5. Discard.
         if is_worthwhile {
+            self.arena.park_fresh();
             // SAFETY: this thread has the turn.
             unsafe { self.arena.discard() };
         }

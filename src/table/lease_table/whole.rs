@@ -124,6 +124,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// Leases, tokens, waiters and events are not affected, and other threads can use the table meanwhile. The call takes
     /// about as long as the burst did, so keep it off an async executor. With nothing to give back, it only scans the pages.
     /// If another call is shrinking the table, this one waits up to a second for its turn, and otherwise does nothing.
+    /// It also waits about half a second for a sweep, such as one in a slow listener, and then leaves the memory to a later call.
     ///
     /// # Panics
     ///

@@ -153,11 +153,16 @@ impl<K> Arena<K> {
     }
 
     /// Moves the pages that have had no life yet to their reserve. A huge page has made them resident.
-    pub(crate) fn park_fresh(&self, chunks: &mut ChunkMap<'_, K>) {
+    pub(crate) fn park_fresh(&self) {
         // Acquire: as in `allocate`.
         let newest = self.chunks.load(Ordering::Acquire);
         // SAFETY: chunks live as long as the arena.
         let Some(chunk) = (unsafe { newest.as_ref() }) else { return };
+        // Parking writes to the pages, so it would only add memory to a chunk that cannot be discarded.
+        if Self::is_any_listed(chunk) {
+            return;
+        }
+        let mut chunks = ChunkMap::new(self);
         let _no_fork = NoFork::begin();
         while let Some(page) = chunk.fresh() {
             chunk.reserve.park(chunks.locate(page).1, chunk.items().len);
