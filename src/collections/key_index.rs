@@ -43,11 +43,21 @@ pub(crate) struct KeyIndex<T> {
 }
 
 impl<T> KeyIndex<T> {
-    /// About how much memory an entry takes, with its share of the buckets.
-    pub(crate) const ENTRY_BYTES: usize = size_of::<Node<T>>() + size_of::<Bucket>() / LOAD_MAX;
-
     pub(crate) fn new() -> Self {
         Self { nodes: Slots::default(), buckets: Buckets::new(), last_serial: 0 }
+    }
+
+    /// Returns about how much memory the entries and their buckets use.
+    pub(crate) fn bytes(&self) -> usize {
+        self.nodes.bytes() + self.len() * size_of::<Bucket>() / LOAD_MAX
+    }
+
+    /// Frees what an empty index keeps for later entries. Serials continue.
+    pub(crate) fn free_if_empty(&mut self) {
+        if self.len() == 0 && self.nodes.bytes() > 0 {
+            self.nodes = Slots::default();
+            self.buckets = Buckets::new();
+        }
     }
 
     #[inline(always)]

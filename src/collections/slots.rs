@@ -133,6 +133,16 @@ impl<T> Slots<T> {
         self.len == 0
     }
 
+    /// Returns the size of all its allocations. A value at a high position keeps the whole directory.
+    pub(crate) fn bytes(&self) -> usize {
+        let mut chunks = usize::from(self.spare.is_some());
+        for chunk in &self.chunks {
+            chunks += usize::from(chunk.is_some());
+        }
+        let directory = (self.chunks.capacity() + self.open.capacity()) * size_of::<usize>();
+        size_of_val(&*self.first) + directory + chunks * size_of::<Chunk<T>>()
+    }
+
     /// Returns the number of chunks up to the last that is in use.
     pub(crate) fn chunk_count(&self) -> usize {
         1 + self.chunks.len()

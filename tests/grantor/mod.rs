@@ -12,6 +12,7 @@ mod expiry;
 mod grace;
 mod invariants;
 mod leases;
+mod memory;
 mod messages;
 mod metrics;
 #[path = "../holder/requests.rs"]

@@ -90,6 +90,62 @@ fn many_middling_holders_give_their_slots_back() {
     assert!(!SHOWS_MEMORY || left + 20 * 50_000 < kept, "{left} of {kept} bytes are left");
 }
 
+#[test]
+fn a_call_that_can_give_back_no_page_adds_no_memory() {
+    let world = World::new();
+    let mut survivors = Vec::new();
+    // Few keys, so that the index and the table have nothing to give back.
+    for first in (0..3).map(|number| 200 * number) {
+        let holder = world.holder("ann");
+        let keys = first..first + 200;
+        let held = Vec::from_iter(keys.map(|key| holder.acquire(key).wait().unwrap()));
+        survivors.push(held);
+    }
+    survivors.iter_mut().for_each(|held| held.retain(|lease| lease.key() % 20 == 0));
+    let before = world.leases.memory_bytes();
+    world.leases.shrink_to_fit();
+    assert!(!SHOWS_MEMORY || world.leases.memory_bytes() <= before);
+    assert!(survivors.iter().flatten().all(|lease| lease.check().is_ok()));
+}
+
+#[test]
+fn a_queue_that_never_empties_does_not_keep_a_burst_of_waiters() {
+    const WAITERS: usize = 5_000;
+    let world = World::new();
+    let held = world.acquire("ann", 0);
+    let wait = |_| Task::waiting(world.holder("bob").acquire(0));
+    let mut burst = Vec::from_iter((0..WAITERS).map(wait));
+    burst.truncate(5);
+    drop(burst.drain(1..3));
+    world.leases.shrink_to_fit();
+    let left = world.leases.memory_bytes();
+
+    // The queue keeps its order, also for those that get the free entries.
+    burst.extend((0..5).map(wait));
+    drop(held);
+    for mut waiter in burst {
+        drop(waiter.run().unwrap().unwrap());
+    }
+    assert!(left < world.leases.memory_bytes() + 16 * WAITERS);
+}
+
+#[test]
+fn permits_expire_after_a_shrink_has_freed_their_shards() {
+    let world = World::new();
+    let holder = world.holder("ann");
+    let permit = |key| holder.permit(key, 1).wait().unwrap();
+    drop(Vec::from_iter((0..1_000).map(permit)));
+    world.leases.shrink_to_fit();
+
+    world.pass(TERM / 2);
+    let _hung = Vec::from_iter((0..100).map(permit));
+    let wait = |key| Task::waiting(world.holder("bob").permit(key, 1));
+    let mut heirs = Vec::from_iter((0..100).map(wait));
+    world.leases.shrink_to_fit();
+    world.pass(RECLAIMED + TERM / 8);
+    assert!(heirs.iter_mut().all(|heir| heir.is_woken() && heir.run().unwrap().is_ok()));
+}
+
 /// The request stalls in `Eq`, where it has its roster slot and no cell, like a thread that sleeps before it queues.
 #[test]
 fn a_blocked_request_does_not_keep_the_index() {

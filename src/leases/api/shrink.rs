@@ -20,9 +20,11 @@ impl<K: Key> Leases<K> {
     /// Memory goes back on Linux and Android. On every system, requests regain their speed at once if few keys are held.
     /// This memory stays:
     ///
-    /// - A few OS pages for each lease that is still held, and up to 128 slots for each holder that is alive.
+    /// - A few OS pages for each lease that is still held, and about 25 kB for each live holder that had a burst.
     /// - The pages with which the index and the table began, and 8 bytes for each holder at the peak.
-    /// - Up to 48 bytes for each lease of the burst that has waited, or was watched or renewed, until its holder is dropped.
+    /// - Up to 48 bytes for each lease of the burst that has waited, was watched or renewed, is remote, or was granted while
+    ///   [`ends`](Self::ends) had a reader. They go when the holder and its last lease are dropped.
+    /// - Until a later call: the index if a request is stalled, and the room of earlier waiters while a later one is queued.
     /// - What the allocator keeps of freed keys and holders.
     ///
     /// # Panics

@@ -15,6 +15,8 @@
 //! This file knows addresses of roster slots, and no keys. An address is valid while its waiter has an entry, because
 //! a request removes the entry before it gives up its slot. No user code runs under a lock.
 
+mod shrink;
+
 use core::mem::{self, ManuallyDrop};
 use core::task::Waker;
 
@@ -402,18 +404,6 @@ impl Queues {
             };
             Lock::new(Stripe { queues: Vec::new(), shelf: None, waiters, alarm }).into()
         })))
-    }
-
-    /// Returns about how much memory the queues use. A stripe frees that of a burst with its last waiter.
-    #[inline]
-    pub(crate) fn bytes(&self) -> usize {
-        let mut bytes = size_of_val(&**self.0);
-        for stripe in self.0.iter() {
-            let stripe = stripe.lock();
-            let shelved = stripe.shelf.as_ref().map_or(0, |shelf| shelf.bytes());
-            bytes += size_of_val(&*stripe.waiters.entries) + size_of_val(&*stripe.queues) + shelved;
-        }
-        bytes
     }
 
     #[inline(always)]

@@ -154,6 +154,9 @@ pub(crate) trait Backend<K: Key>: Send + Sync {
     fn bytes(&self) -> usize {
         0
     }
+
+    /// Frees the buffers that the backend keeps for later requests.
+    fn shrink(&self) {}
 }
 
 /// Serves the calls of `Leases` that concern other holders' leases, or all of them.

@@ -19,7 +19,7 @@ pub(in crate::leases) enum Expiry {
 
 impl<K: Key> LeasesState<K> {
     pub(in crate::leases) fn shrink_to_fit(&self) {
-        // Neither the rosters nor the index run code of the user's.
+        // Only the table runs code of the user's.
         if let Some(turn) = self.rosters.wait_for_turn() {
             self.rosters.shrink(&turn);
             if let Some(index) = &self.index {
@@ -29,6 +29,12 @@ impl<K: Key> LeasesState<K> {
             }
             // A roster that was dropped while a walk protected it would otherwise stay until the next one is dropped.
             self.rosters.hazards.reclaim();
+            if let Some(queues) = self.queues.get() {
+                queues.shrink();
+            }
+            if let Some(permits) = self.permits.get() {
+                permits.backend.shrink();
+            }
         }
         if let Some(table) = self.local() {
             table.shrinker().shrink_to_fit();
@@ -46,7 +52,11 @@ impl<K: Key> LeasesState<K> {
             };
         }
         bytes += self.queues.get().map_or(0, |queues| queues.bytes());
-        bytes += self.backends().map(|backend| backend.bytes()).sum::<usize>();
+        bytes += self.plain.backend.bytes();
+        // Remote permits have the backend of the plain leases.
+        if let (Some(permits), Some(_)) = (self.permits.get(), self.local()) {
+            bytes += permits.backend.bytes();
+        }
         bytes + self.local().map_or(0, |table| table.shrinker().memory_bytes())
     }
 }

@@ -398,6 +398,10 @@ impl<K: Key> Backend<K> for PermitTable<K> {
         }
         bytes
     }
+
+    fn shrink(&self) {
+        self.shrink_shards();
+    }
 }
 
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]

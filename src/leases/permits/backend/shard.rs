@@ -442,6 +442,16 @@ impl<K: Clone + 'static> Shard<K> {
     /// Clears the timer, which has fired, and frees the memory that the checks and an idle shard no longer need.
     pub(super) fn reset(&mut self) {
         self.timer.clear();
+        self.free_unused();
+    }
+
+    /// Frees the same memory without a sweep, and that of an empty index. The timer stays, and may find no check.
+    pub(super) fn shrink(&mut self) {
+        self.free_unused();
+        self.semaphores.index.free_if_empty();
+    }
+
+    fn free_unused(&mut self) {
         if self.grants.is_empty() && self.waiters.is_empty() {
             (self.grants, self.waiters, self.check_at, self.checks) = Default::default();
             self.semaphores.clear_inline();
@@ -456,12 +466,12 @@ impl<K: Clone + 'static> Shard<K> {
         Stats { grants: self.granted, releases, held, ..self.stats }
     }
 
-    /// Returns about how much memory the shard uses. Its collections free theirs as they empty.
+    /// Returns about how much memory the shard uses.
     pub(super) fn bytes(&self) -> usize {
-        size_of::<Self>()
-            + self.grants.len() * size_of::<PermitEntry>()
-            + self.waiters.len() * size_of::<PermitWaiter>()
-            + self.semaphores.index.len() * KeyIndex::<Semaphore<K>>::ENTRY_BYTES
+        let checks = self.check_at.capacity() * size_of::<u64>()
+            + self.checks.capacity() * size_of::<(u64, usize)>();
+        let slots = self.grants.bytes() + self.waiters.bytes();
+        size_of::<Self>() + checks + slots + self.semaphores.index.bytes()
     }
 
     /// Returns the semaphores that have waiters.

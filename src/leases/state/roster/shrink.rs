@@ -16,11 +16,11 @@
 use core::mem::MaybeUninit;
 use core::ptr;
 
-use super::{CLAIMED, Pooled, RUN, Roster, RosterSlot, Segment, Segments, loose_index};
-use crate::leases::common::patience::Patience;
+use super::{CLAIMED, FREE, Pooled, RUN, Roster, RosterSlot, Segment, Segments, loose_index};
 use crate::mem::discard::simulated::Words;
 use crate::mem::discard::{IS_SIMULATED, IS_SUPPORTED, Items, os_page};
 use crate::sync::atomic::Ordering;
+use crate::threads::fork::NoFork;
 use crate::threads::sole::Turn;
 
 /// A roster with up to so many slots is left alone, as its segments hardly contain a whole OS page.
@@ -42,13 +42,22 @@ impl<T: Pooled> Roster<T> {
         else {
             return;
         };
+        // The reserves take memory too, so the first call that parks slots must gain some.
+        // Relaxed: only shrinkers store it, one after the other.
+        if !segments.has_parked.load(Ordering::Relaxed) && !self.has_free_os_page() {
+            return;
+        }
 
         // 1. Park the slots of the stack, one at a time, so that a stalled shrinker withholds no others. Requests may refill
         //    the stack for ever, so there is a limit.
-        for _ in 0..len {
-            let Some(vacant) = self.pop(|| ()) else { break };
-            let (segment, offset) = self.segment(vacant.index).expect("slot 0 is never stacked");
-            segment.park(offset, segments);
+        'stack: for _ in 0..len.div_ceil(RUN) {
+            // A child must not inherit a claim, for which all its calls would wait in vain.
+            let _no_fork = NoFork::begin();
+            for _ in 0..RUN {
+                let Some(vacant) = self.pop(|| ()) else { break 'stack };
+                let (segment, offset) = self.segment(vacant.index).expect("slot 0 is not stacked");
+                segment.park(offset, segments);
+            }
         }
 
         self.for_each_segment(|segment| {
@@ -64,6 +73,26 @@ impl<T: Pooled> Roster<T> {
         });
     }
 
+    /// Returns whether all slots on some OS page are free, as a hint.
+    fn has_free_os_page(&self) -> bool {
+        if IS_SIMULATED {
+            return true;
+        }
+        let len = self.len();
+        let os_page = os_page();
+        let mut has_one = false;
+        self.for_each_segment(|segment| {
+            let items = Items::of(&segment.slots);
+            let is_free = |page: usize| {
+                let on_page = page / items.item_bytes..(page + os_page).div_ceil(items.item_bytes);
+                segment.slots[on_page].iter().all(|slot| slot.header() & FREE != 0)
+            };
+            let pages = items.os_pages(0..segment.touched(len), os_page);
+            has_one = has_one || pages.step_by(os_page).any(is_free);
+        });
+        has_one
+    }
+
     fn park_lost_slots(&self, segment: &Segment<T>, segments: &Segments<T>) {
         let hinted = self.hinted().map_or(ptr::null(), ptr::from_ref);
         for (run, slots) in segment.slots.chunks(RUN).enumerate() {
@@ -76,7 +105,11 @@ impl<T: Pooled> Roster<T> {
             for (position, slot) in slots.iter().enumerate() {
                 let header = slot.header();
                 let is_lost = loose_index(header).is_some() && !ptr::eq(slot, hinted);
-                if is_lost && slot.claim(header) {
+                if !is_lost {
+                    continue;
+                }
+                let _no_fork = NoFork::begin();
+                if slot.claim(header) {
                     segment.park(run * RUN + position, segments);
                 }
             }
@@ -85,6 +118,11 @@ impl<T: Pooled> Roster<T> {
 }
 
 impl<T: Pooled> Segment<T> {
+    /// Returns the number of its slots that a roster of `len` slots has handed out. The others were never written.
+    fn touched(&self, len: usize) -> usize {
+        len.saturating_sub(self.slots.len()).min(self.slots.len())
+    }
+
     /// Moves a slot that the shrinker has claimed, and that counts as in use, to the reserve.
     fn park(&self, offset: usize, segments: &Segments<T>) {
         // Release: a thread that finds the slot private takes that for the release of its last lease.
@@ -110,15 +148,15 @@ impl<T> RosterSlot<T> {
     }
 }
 
-// ---- waiting for claims -----------------------------------------------------------------------------
+// ---- finding claims ---------------------------------------------------------------------------------
 
 impl<T: Pooled> Roster<T> {
-    /// Waits until each slot was seen unclaimed once. Returns `None` if a claim outlasts the patience.
+    /// Passes the address of each claimed slot to `visit`.
     ///
     /// The caller has made a fence. A request whose claim this misses sees what the caller did before that.
-    pub(in crate::leases::state) fn outwait_claims(&self, patience: &mut Patience) -> Option<()> {
-        self.first.outwait_claim(patience)?;
-        let Some(segments) = self.segments.get() else { return Some(()) };
+    pub(in crate::leases::state) fn for_each_claim(&self, visit: &mut dyn FnMut(usize)) {
+        self.first.visit_if_claimed(visit);
+        let Some(segments) = self.segments.get() else { return };
         for segment in segments.by_number.iter().filter_map(|segment| segment.get()) {
             for (run, slots) in segment.slots.chunks(RUN).enumerate() {
                 // A request counts its claim before it reads the active level again.
@@ -127,18 +165,19 @@ impl<T: Pooled> Roster<T> {
                     continue;
                 }
                 for slot in slots {
-                    slot.outwait_claim(patience)?;
+                    slot.visit_if_claimed(visit);
                 }
             }
         }
-        Some(())
     }
 }
 
 impl<T> RosterSlot<T> {
-    fn outwait_claim(&self, patience: &mut Patience) -> Option<()> {
+    fn visit_if_claimed(&self, visit: &mut dyn FnMut(usize)) {
         // Acquire: pairs with the write that has ended the last claim, so the caller sees the cell of that request.
-        patience.wait_for(|| (self.header.load(Ordering::Acquire) & CLAIMED == 0).then_some(()))
+        if self.header.load(Ordering::Acquire) & CLAIMED != 0 {
+            visit(ptr::from_ref(self).addr());
+        }
     }
 }
 
@@ -150,8 +189,7 @@ impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident>> Roster<T> {
         let len = self.len();
         let mut bytes = self.segments.get().map_or(0, size_of_val);
         self.for_each_segment(|segment| {
-            // The slots that were never handed out are untouched.
-            let touched = len.saturating_sub(segment.slots.len()).min(segment.slots.len());
+            let touched = segment.touched(len);
             let discarded = segment.reserve.discarded_bytes(Items::of(&segment.slots));
             bytes += size_of_val(&segment.slots[..touched]).saturating_sub(discarded);
             bytes +=

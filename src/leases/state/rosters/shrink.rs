@@ -31,9 +31,20 @@ impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
     ///
     /// Afterwards the caller sees what each request did under its claim, or that request sees what the caller did before.
     pub(in crate::leases::state) fn outwait_claims(&self, patience: &mut Patience) -> Option<()> {
-        let mut result = Some(());
-        self.for_each(&mut |roster| result = result.and_then(|()| roster.outwait_claims(patience)));
-        result
+        // Each pass keeps the claims that all passes have found. So preempted requests are awaited together, and later
+        // ones not at all.
+        let mut awaited: Option<Vec<usize>> = None;
+        patience.wait_for(|| {
+            let mut left = Vec::new();
+            self.for_each(&mut |roster| {
+                roster.for_each_claim(&mut |slot| {
+                    if awaited.as_ref().is_none_or(|awaited| awaited.contains(&slot)) {
+                        left.push(slot);
+                    }
+                });
+            });
+            awaited.insert(left).is_empty().then_some(())
+        })
     }
 
     fn for_each(&self, visit: &mut dyn FnMut(&Roster<T>)) {

@@ -1,0 +1,61 @@
+//! Frees the entries that a burst of waiters has left, and measures the queues.
+//!
+//! A stripe frees all entries with its last waiter. So this matters only for one whose queues never empty.
+
+use super::{KEPT_WAITERS, NO_WAITER, Queues, Waiters, to_u32};
+use crate::leases::common::patience::Patience;
+use crate::threads::fork::NoFork;
+
+impl Queues {
+    /// Frees the unused entries behind the last waiter of each stripe. Skips a stripe that stays locked.
+    #[inline]
+    pub(crate) fn shrink(&self) {
+        let mut patience = Patience::new();
+        for stripe in self.0.iter() {
+            patience.wait_for(|| {
+                // A child must not inherit the lock.
+                let _no_fork = NoFork::begin();
+                stripe.try_lock().map(|mut stripe| stripe.waiters.free_tail())
+            });
+        }
+    }
+
+    /// Returns about how much memory the queues use.
+    #[inline]
+    pub(crate) fn bytes(&self) -> usize {
+        let mut bytes = size_of_val(&**self.0);
+        for stripe in self.0.iter() {
+            let stripe = stripe.lock();
+            let shelved = stripe.shelf.as_ref().map_or(0, |shelf| shelf.bytes());
+            bytes += size_of_val(&*stripe.waiters.entries) + size_of_val(&*stripe.queues) + shelved;
+        }
+        bytes
+    }
+}
+
+impl Waiters {
+    /// Frees the entries behind the highest ticket, if most are unused. Tickets never change, so the others stay.
+    #[inline]
+    fn free_tail(&mut self) {
+        if self.entries.len() <= KEPT_WAITERS.max(4 * self.used as usize) {
+            return;
+        }
+        let mut is_free = vec![false; self.entries.len()];
+        let mut ticket = self.free;
+        while ticket != NO_WAITER {
+            is_free[ticket as usize] = true;
+            ticket = self.at(ticket).next;
+        }
+        let len = is_free.iter().rposition(|is_free| !is_free).map_or(0, |last| last + 1);
+        // A free entry has no waker to drop.
+        self.entries.truncate(len);
+        self.entries.shrink_to_fit();
+
+        // New waiters get the lowest tickets, so that the next call can free more.
+        self.free = NO_WAITER;
+        for ticket in (0..len).rev().filter(|ticket| is_free[*ticket]) {
+            self.entries[ticket].next = self.free;
+            self.free = to_u32(ticket);
+        }
+    }
+}
