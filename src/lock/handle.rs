@@ -187,6 +187,7 @@ macro_rules! size {
         ///
         /// Other threads can lock and unlock meanwhile. The call blocks its own thread, for up to half a second after
         /// a million keys, so keep it off an async executor. A lock that was never used stays unallocated.
+        /// The allocator may keep the heap of freed keys: see the [manual](crate::docs::operations#after-a-burst).
         ///
         /// # Example
         ///

@@ -8,7 +8,7 @@ use crate::leases::state::shrink::Expiry;
 impl<K: Key> Leases<K> {
     /// Gives the memory that a burst of leases has left behind back to the OS.
     ///
-    /// Leases keep the memory of their peak, so that the next burst is fast. Nothing calls this automatically. Call it after
+    /// Nothing calls this automatically: leases keep the memory of their peak, so that the next burst is fast. Call it after
     /// a burst, or from a timer: a call that has nothing to give back is quick. It covers the slots of every holder, the
     /// index of held keys, and the [table](crate::table::LeaseTable::shrink_to_fit) behind it. For
     /// [remote leases](Self::on), it covers what is in this process.
@@ -25,7 +25,8 @@ impl<K: Key> Leases<K> {
     /// - Up to 48 bytes for each lease of the burst that has waited, was watched or renewed, is remote, or was granted while
     ///   [`ends`](Self::ends) had a reader. They go when the holder and its last lease are dropped.
     /// - Until a later call: the index if a request is stalled, and the room of earlier waiters while a later one is queued.
-    /// - What the allocator keeps of freed keys and holders.
+    /// - What the allocator keeps of freed keys and holders. The [manual](crate::docs::operations#after-a-burst) says how to
+    ///   get that back.
     ///
     /// # Panics
     ///
@@ -54,7 +55,8 @@ impl<K: Key> Leases<K> {
     ///
     /// It counts the holders and their slots, the index, the waiters and the table, but not what
     /// [`shrink_to_fit`](Self::shrink_to_fit) has given back. Nor does it count heap memory that a key owns, or the timers
-    /// and wakers of watched leases. With integer keys, it is typically within a fifth of the resident memory.
+    /// and wakers of watched leases. With integer keys, it is typically within a fifth of the resident memory, apart from what
+    /// the allocator keeps of dropped holders.
     ///
     /// This visits every holder, so use it as a gauge, and not in each request.
     ///

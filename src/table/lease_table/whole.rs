@@ -121,8 +121,8 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// Linux and Android. On other systems the table keeps it for later bursts. The pages of its
     /// [`capacity`](crate::table::Builder::capacity) always stay.
     ///
-    /// Leases, tokens, waiters and events are not affected, and other threads can use the table meanwhile. The call takes
-    /// about as long as the burst did, so keep it off an async executor. With nothing to give back, it only scans the pages.
+    /// Leases, tokens, waiters and events are not affected, and other threads can use the table meanwhile. The call can take
+    /// half a second after a million keys, so keep it off an async executor. With nothing to give back, it only scans the pages.
     /// If another call is shrinking the table, this one waits up to a second for its turn, and otherwise does nothing.
     /// It also waits about half a second for a sweep, such as one in a slow listener, and then leaves the memory to a later call.
     ///
