@@ -175,7 +175,10 @@ fn a_listener_may_shrink_its_table() {
     let own = Arc::new(Mutex::new(None::<WeakLeaseTable<u64, _, _>>));
     let found = own.clone();
     let shrink = move |_: &EndEvent<u64>| {
-        found.lock().unwrap().take().iter().for_each(|it| it.upgrade().unwrap().shrink_to_fit())
+        let table = found.lock().unwrap().take();
+        if let Some(table) = table {
+            table.upgrade().unwrap().shrink_to_fit();
+        }
     };
     let causes = Causes::ALL.without(EndCause::Released);
     let table: Table = build(&clock, |setup| setup.sweep_by_hand().events(causes).listener(shrink));

@@ -14,7 +14,7 @@ fn discard(reserve: &Reserve, items: &[Item]) {
     // SAFETY: the items are atomics that no other thread has.
     unsafe {
         reserve.discard(Items::of(items), &|at, named| {
-            items[at].iter().for_each(|it| named.atomic(it))
+            items[at].iter().for_each(|it| named.atomic(it));
         });
     }
 }
