@@ -105,7 +105,8 @@ impl<K: Key, V: 'static> LockedMap<K, V> {
     /// [`KeyedLock::shrink_to_fit`](super::KeyedLock::shrink_to_fit). It also shrinks the hash tables of the values, and
     /// removes no entry.
     ///
-    /// Each of those 128 tables has a mutex, so a request may wait while its table is copied.
+    /// Each of those 128 tables has a mutex, so a request may wait while its table is copied. A table that is in use is
+    /// left to the next call.
     ///
     /// # Example
     ///

@@ -24,7 +24,8 @@ impl<K: Key> Leases<K> {
     /// - The pages with which the index and the table began, and 8 bytes for each holder at the peak.
     /// - Up to 48 bytes for each lease of the burst that has waited, was watched or renewed, is remote, or was granted while
     ///   [`ends`](Self::ends) had a reader. They go when the holder and its last lease are dropped.
-    /// - Until a later call: the index if a request is stalled, and the room of earlier waiters while a later one is queued.
+    /// - Until a later call: the index if a request is stalled, and some bytes for each earlier waiter or permit while a
+    ///   later one remains.
     /// - What the allocator keeps of freed keys and holders. The [manual](crate::docs::operations#after-a-burst) says how to
     ///   get that back.
     ///

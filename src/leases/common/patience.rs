@@ -12,7 +12,7 @@ const NAP: Duration = Duration::from_micros(250);
 /// Naps take longer on busy CPUs, as do the requests. An attempt can be slow too, so the whole wait has this limit.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// One budget for all waits of a call, so that many stalled requests delay it no longer than one.
+/// One budget for several waits, so that many stalled requests delay a call no longer than one.
 pub(crate) struct Patience {
     naps_left: u32,
     first_nap: Option<Instant>,

@@ -90,6 +90,8 @@ enum Stage {
     Skipped,
     /// It was removed from its queue without getting the cell.
     Closed,
+    /// The entry has no waiter.
+    Free,
 }
 
 /// The waiters of a stripe. A waiter's index is its *ticket*.
@@ -231,7 +233,10 @@ impl Waiters {
     /// Frees the entry of a waiter that is in no queue.
     #[inline(always)]
     fn remove(&mut self, ticket: u32) {
-        self.at(ticket).next = mem::replace(&mut self.free, ticket);
+        let next = mem::replace(&mut self.free, ticket);
+        let entry = self.at(ticket);
+        entry.next = next;
+        entry.stage = Stage::Free;
         self.used -= 1;
         if self.used == 0 && self.entries.len() > KEPT_WAITERS {
             self.shrink();

@@ -2,7 +2,7 @@
 //!
 //! A stripe frees all entries with its last waiter. So this matters only for one whose queues never empty.
 
-use super::{KEPT_WAITERS, NO_WAITER, Queues, Waiters, to_u32};
+use super::{KEPT_WAITERS, NO_WAITER, Queues, Stage, Waiters, to_u32};
 use crate::leases::common::patience::Patience;
 use crate::threads::fork::NoFork;
 
@@ -40,22 +40,23 @@ impl Waiters {
         if self.entries.len() <= KEPT_WAITERS.max(4 * self.used as usize) {
             return;
         }
-        let mut is_free = vec![false; self.entries.len()];
-        let mut ticket = self.free;
-        while ticket != NO_WAITER {
-            is_free[ticket as usize] = true;
-            ticket = self.at(ticket).next;
+        // While the last entry is in use, this returns at once.
+        let last = self.entries.iter().rposition(|entry| entry.stage != Stage::Free);
+        let len = last.map_or(0, |last| last + 1);
+        if len == self.entries.len() {
+            return;
         }
-        let len = is_free.iter().rposition(|is_free| !is_free).map_or(0, |last| last + 1);
         // A free entry has no waker to drop.
         self.entries.truncate(len);
         self.entries.shrink_to_fit();
 
         // New waiters get the lowest tickets, so that the next call can free more.
         self.free = NO_WAITER;
-        for ticket in (0..len).rev().filter(|ticket| is_free[*ticket]) {
-            self.entries[ticket].next = self.free;
-            self.free = to_u32(ticket);
+        for (ticket, entry) in self.entries.iter_mut().enumerate().rev() {
+            if entry.stage == Stage::Free {
+                entry.next = self.free;
+                self.free = to_u32(ticket);
+            }
         }
     }
 }
