@@ -129,6 +129,26 @@ fn a_queue_that_never_empties_does_not_keep_a_burst_of_waiters() {
     assert!(left < world.leases.memory_bytes() + 16 * WAITERS);
 }
 
+/// Each new waiter would otherwise take the entry of the one that has just left, at the end of the burst's.
+#[test]
+fn waiters_that_come_and_go_behind_a_burst_move_to_its_first_entries() {
+    const WAITERS: usize = 5_000;
+    let world = World::new();
+    let _held = world.acquire("ann", 0);
+    let wait = |_| Task::waiting(world.holder("bob").acquire(0));
+    let mut waiters = Vec::from_iter((0..WAITERS).map(wait));
+    waiters.drain(..WAITERS - 5);
+    world.leases.shrink_to_fit();
+    for turn in 0..10 {
+        waiters.remove(0);
+        waiters.push(wait(turn));
+    }
+    world.leases.shrink_to_fit();
+    let left = world.leases.memory_bytes();
+    drop(waiters);
+    assert!(left < world.leases.memory_bytes() + 16 * WAITERS);
+}
+
 #[test]
 fn permits_expire_after_a_shrink_has_freed_their_shards() {
     let world = World::new();

@@ -37,13 +37,14 @@ impl Waiters {
     /// Frees the entries behind the highest ticket, if most are unused. Tickets never change, so the others stay.
     #[inline]
     fn free_tail(&mut self) {
-        if self.entries.len() <= KEPT_WAITERS.max(4 * self.used as usize) {
+        let room = KEPT_WAITERS.max(4 * self.used as usize);
+        if self.entries.len() <= room {
             return;
         }
-        // While the last entry is in use, this returns at once.
         let last = self.entries.iter().rposition(|entry| entry.stage != Stage::Free);
         let len = last.map_or(0, |last| last + 1);
-        if len == self.entries.len() {
+        // Nothing can go, and new waiters get low tickets already.
+        if len == self.entries.len() && (self.free as usize) < room {
             return;
         }
         // A free entry has no waker to drop.
