@@ -91,10 +91,10 @@ fn many_middling_holders_give_their_slots_back() {
 }
 
 #[test]
-fn a_call_that_can_give_back_no_page_adds_no_memory() {
+fn a_roster_that_can_give_back_no_page_takes_no_more_memory() {
     let world = World::new();
     let mut survivors = Vec::new();
-    // Few keys, so that the index and the table have nothing to give back.
+    // Few keys, so that the index has nothing to give back.
     for first in (0..3).map(|number| 200 * number) {
         let holder = world.holder("ann");
         let keys = first..first + 200;
@@ -102,9 +102,12 @@ fn a_call_that_can_give_back_no_page_adds_no_memory() {
         survivors.push(held);
     }
     survivors.iter_mut().for_each(|held| held.retain(|lease| lease.key() % 20 == 0));
-    let before = world.leases.memory_bytes();
+    // A key whose line was full is in the table, which takes a spare page to evict it.
+    let beside_table = || world.leases.memory_bytes() - world.table.memory_bytes();
+    let before = beside_table();
     world.leases.shrink_to_fit();
-    assert!(!SHOWS_MEMORY || world.leases.memory_bytes() <= before);
+    let after = beside_table();
+    assert!(!SHOWS_MEMORY || after <= before, "{before} bytes before, {after} after");
     assert!(survivors.iter().flatten().all(|lease| lease.check().is_ok()));
 }
 
@@ -138,9 +141,9 @@ fn waiters_that_come_and_go_behind_a_burst_move_to_its_first_entries() {
     let wait = |_| Task::waiting(world.holder("bob").acquire(0));
     let mut waiters = Vec::from_iter((0..WAITERS).map(wait));
     waiters.drain(..WAITERS - 5);
-    world.leases.shrink_to_fit();
-    for turn in 0..10 {
+    for turn in 0..5 {
         waiters.remove(0);
+        world.leases.shrink_to_fit();
         waiters.push(wait(turn));
     }
     world.leases.shrink_to_fit();

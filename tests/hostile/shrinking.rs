@@ -58,7 +58,10 @@ fn a_key_that_panics_loses_no_lease_expiry_or_memory() {
 
 #[test]
 fn a_clock_that_panics_stops_no_expiry() {
-    for reading in 1.. {
+    // The number of readings depends on the hash seed. So the test lingers around the last ones.
+    let mut reading = 1;
+    let mut misses = 0;
+    while misses < 40 {
         let clock = ManualClock::new();
         let table = on_clock(Pausing(clock.clone())).shards(1).sweep_by_hand().build().unwrap();
         let hold = |key| table.try_acquire(&key, holder(1), HOUR).unwrap().into_grant();
@@ -68,11 +71,15 @@ fn a_clock_that_panics_stops_no_expiry() {
         pause_at(reading, || planned_panic());
         _ = catch_unwind(AssertUnwindSafe(|| table.shrink_to_fit()));
         if !has_paused() {
-            return assert!(reading > 10);
+            assert!(reading > 10);
+            misses += 1;
+            reading -= 1;
+            continue;
         }
         clock.advance(HOUR + TICK);
         while table.sweep(usize::MAX).unwrap().more {}
         assert_eq!(table.stats().expirations, 2, "reading {reading}");
+        reading += 1;
     }
 }
 
