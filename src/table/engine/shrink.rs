@@ -9,7 +9,7 @@
 //! One thread at a time does this. It has two pages or one batch of spare ones in hand, so a stall or a panic withholds
 //! little, and a later call continues from whatever it has left.
 
-#[cfg(leasehold_loom)]
+#[cfg(any(leasehold_loom, leasehold_shuttle))]
 mod modelled;
 mod schedule;
 

@@ -51,7 +51,7 @@ impl<'a, K> ChunkMap<'a, K> {
     }
 
     /// Returns whether the page with an address is in a reserve.
-    #[cfg(leasehold_loom)]
+    #[cfg(any(leasehold_loom, leasehold_shuttle))]
     pub(crate) fn is_parked(&self, page: usize) -> bool {
         let page = NonNull::new(core::ptr::without_provenance_mut(page));
         page.and_then(|page| self.try_locate(page))
