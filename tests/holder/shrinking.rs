@@ -43,13 +43,15 @@ fn the_index_returns_at_once_only_if_few_keys_are_held() {
     assert_eq!(active_level(&world.leases), growths(&world.leases));
     assert!((0..BURST).step_by(7).all(|number| !world.is_free(FIRST_FILLER + number)));
 
-    burst.drain(..burst.len() - 1);
+    // The tiny index has no cell for the last key. Its line would go on counting the classes of all such keys.
+    let survivor = burst.swap_remove(if cfg!(leasehold_tiny) { 0 } else { burst.len() - 1 });
+    drop(burst);
     world.leases.shrink_to_fit();
     assert_eq!(active_level(&world.leases), 0);
-    assert!(!world.is_free(*burst[0].key()));
+    assert!(!world.is_free(*survivor.key()));
 
     // Growth was paused only for the call.
-    let _next = crowd(&world.leases, BURST - 1, &|key| key);
+    let _next = crowd(&world.leases, BURST, &|key| BURST + key);
     assert!(active_level(&world.leases) > 0);
 }
 

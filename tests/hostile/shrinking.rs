@@ -40,10 +40,18 @@ fn a_key_that_panics_loses_no_lease_expiry_or_memory() {
             panic_at(&census, op, n);
             let has_panicked = catch_unwind(AssertUnwindSafe(|| table.shrink_to_fit())).is_err();
             census.unplan();
+            let unchecked = table.memory_bytes();
             assert!(survivors.iter().all(|&grant| table.check(grant).is_ok()), "{op:?} {n}");
+            // A check replaces a page that the panic left frozen. That first eviction allocates the admission history.
+            let history = table.memory_bytes().saturating_sub(unchecked);
             table.shrink_to_fit();
             assert_eq!(table.resource_count(), survivors.len());
-            assert!(table.memory_bytes() < peak / 2 || !cfg!(target_os = "linux"), "{op:?} {n}");
+            // Tiny pages need a large directory, which never shrinks.
+            let limit = if cfg!(leasehold_tiny) { peak * 7 / 8 } else { peak / 2 };
+            assert!(
+                table.memory_bytes() < limit + history || !cfg!(target_os = "linux"),
+                "{op:?} {n}"
+            );
             clock.advance(HOUR + TICK);
             assert_eq!(expired(&table), SURVIVORS, "{op:?} {n}");
             drop(table);

@@ -38,7 +38,9 @@ fn sweep(table: &Table) -> u64 {
 #[track_caller]
 fn assert_shrunk(table: &Table, peak: usize) {
     let left = table.memory_bytes();
-    assert!(!RETURNS_MEMORY || left < peak / 4, "{left} of {peak} bytes");
+    // Tiny pages need a large directory, which never shrinks.
+    let limit = if cfg!(leasehold_tiny) { peak * 7 / 8 } else { peak / 4 };
+    assert!(!RETURNS_MEMORY || left < limit, "{left} of {peak} bytes");
 }
 
 #[test]

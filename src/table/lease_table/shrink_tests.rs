@@ -146,5 +146,7 @@ fn listed_pages_wait_for_a_later_call_while_a_sweep_is_stuck() {
     clock.advance(Duration::from_secs(61));
     assert_eq!(table.sweep(usize::MAX).unwrap().expired, 100);
     table.shrink_to_fit();
-    assert!(table.memory_bytes() < peak / 4 || !IS_SUPPORTED);
+    // Tiny pages need a large directory, which never shrinks.
+    let limit = if cfg!(leasehold_tiny) { peak * 7 / 8 } else { peak / 4 };
+    assert!(table.memory_bytes() < limit || !IS_SUPPORTED);
 }
