@@ -125,7 +125,8 @@ impl<K, V> Values<K, V> {
         for stripe in self.stripes.iter() {
             let Entries { first, collided } = &*stripe.0.lock();
             bytes += size_of::<Stripe<K, V>>() + size_of_val(&**collided);
-            bytes += first.capacity() / 7 * 8 * bucket;
+            // Removals lower the capacity and free nothing. Rounding up to a table's size makes up for most of that.
+            bytes += (first.capacity() * 8 / 7).next_power_of_two() * bucket;
             bytes += (first.len() + collided.len()) * entry;
         }
         bytes

@@ -53,8 +53,12 @@ fn a_locked_map_counts_and_shrinks_the_storage_of_its_values() {
     // Too many values stay for the tables to shrink by themselves.
     let stays = |key: &u64| key % 5 == 0;
     (0..VALUES).filter(|key| !stays(key)).for_each(|key| *map.lock(key).wait() = None);
-    let before = map.memory_bytes();
     map.shrink_to_fit();
-    assert!(map.memory_bytes() < before);
+
+    // Not compared with the count before the call, which depends on how the removals have left the tables.
+    let fresh = LockedMap::<u64, u64>::new();
+    (0..VALUES).filter(stays).for_each(|key| *fresh.lock(key).wait() = Some(key));
+    let (left, needed) = (map.memory_bytes(), fresh.memory_bytes());
+    assert!(left < needed * 3 / 2, "{left} bytes, where {needed} would do");
     assert!((0..VALUES).filter(stays).all(|key| *map.lock(key).wait() == Some(key)));
 }
