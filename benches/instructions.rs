@@ -903,14 +903,14 @@ fn compare(compiler: &str, counts: &[(&str, u64)]) -> io::Result<bool> {
     Ok(within)
 }
 
-/// Counts an operation, five times if it uses a hash table whose random seed moves the count.
+/// Counts an operation, several times if it uses a hash table whose random seed moves the count.
 fn median_count(name: &str) -> io::Result<u64> {
     let is_seeded = matches!(name, "claim_finish" | "lease_heartbeat" | "map_update")
         || matches!(name, "lease_expiry" | "grant_release_one_off_str")
         || name.starts_with("runner_")
         || name.starts_with("session_");
     let runs = match name {
-        // Single counts vary by more than the slack.
+        // Single counts span more than the slack.
         "lease_scan_visit" | "grant_release_aged" | "session_aged" => 21,
         _ if is_seeded => 5,
         _ => 1,

@@ -135,6 +135,7 @@ fn a_queue_that_never_empties_does_not_keep_a_burst_of_waiters() {
 }
 
 /// Each new waiter would otherwise take the entry of the one that has just left, at the end of the burst's.
+/// It still does if no call comes in between.
 #[test]
 fn waiters_that_come_and_go_behind_a_burst_move_to_its_first_entries() {
     const WAITERS: usize = 5_000;

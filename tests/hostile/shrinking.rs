@@ -43,7 +43,7 @@ fn a_key_that_panics_loses_no_lease_expiry_or_memory() {
             let unchecked = table.memory_bytes();
             assert!(survivors.iter().all(|&grant| table.check(grant).is_ok()), "{op:?} {n}");
             // A check replaces a page that the panic left frozen. That first eviction allocates the admission history.
-            let history = table.memory_bytes().saturating_sub(unchecked);
+            let history = table.memory_bytes().saturating_sub(unchecked).min(64 << 10);
             table.shrink_to_fit();
             assert_eq!(table.resource_count(), survivors.len());
             // Tiny pages need a large directory, which never shrinks.

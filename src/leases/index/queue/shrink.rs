@@ -43,7 +43,7 @@ impl Waiters {
         }
         let last = self.entries.iter().rposition(|entry| entry.stage != Stage::Free);
         let len = last.map_or(0, |last| last + 1);
-        // Nothing can go, and new waiters get low tickets already.
+        // Nothing can go, and the next waiter gets a low ticket already.
         if len == self.entries.len() && (self.free as usize) < room {
             return;
         }
