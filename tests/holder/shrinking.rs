@@ -1,5 +1,6 @@
 //! `shrink_to_fit` changes no lease, and `memory_bytes` shows what it has given back.
 
+use std::future::pending;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
@@ -32,6 +33,58 @@ fn survivors_keep_their_keys_waiters_and_deadlines() {
         assert!(heirs[1].run().unwrap().unwrap().token() > token);
         world.jump(RECLAIMED + TERM / 8);
         assert!(heirs[0].run().unwrap().unwrap().token() > hung.token());
+    });
+}
+
+/// Nobody asks for these keys, so only a scan of the index can end their leases.
+#[test]
+fn hung_leases_without_waiters_expire_beside_and_on_discarded_lines() {
+    const SURVIVORS: u64 = 50;
+    let world = World::new();
+    let holder = world.holder("ann");
+    let take = |key| holder.acquire(key).wait().unwrap();
+    let burst = crowd(&world.leases, BURST, &|key| key);
+    let _survivors = Vec::from_iter((0..SURVIVORS).map(take));
+    drop(burst);
+    world.leases.shrink_to_fit();
+    world.pass(RECLAIMED + TERM / 8);
+    assert_eq!(world.leases.stats().expirations, SURVIVORS);
+
+    let _next_burst = Vec::from_iter((SURVIVORS..SURVIVORS + BURST).map(take));
+    world.pass(RECLAIMED + TERM / 8);
+    assert_eq!(world.leases.stats().expirations, SURVIVORS + BURST);
+}
+
+/// The first leases leave timers behind, which must not act on the later leases in their slots.
+#[test]
+fn idle_leases_outlast_a_shrink_and_their_successors_get_their_own_limits() {
+    const LEASES: u64 = 2_000;
+    super::in_each_world(|world| {
+        let holder = world.holder("ann");
+        let take = |key| holder.acquire(key).wait().unwrap();
+        let idle = |key| {
+            let mut lease = take(key);
+            Task::waiting(async move { lease.renew_until(pending::<()>()).await })
+        };
+        let mut idlers = Vec::from_iter((0..LEASES).map(idle));
+        idlers.drain(20..LEASES as usize - 20);
+        world.leases.shrink_to_fit();
+
+        let mut successors = Vec::from_iter((LEASES..2 * LEASES).map(take));
+        for lease in &mut successors {
+            lease.renew_for(TERM * 3).unwrap();
+        }
+        let mut pass_terms = |terms: u32| {
+            for _ in 0..8 * terms {
+                world.pass(TERM / 8);
+                assert!(idlers.iter_mut().all(|idler| idler.run().is_none()));
+            }
+        };
+        pass_terms(2);
+        assert!(successors.iter().all(|lease| lease.check().is_ok()));
+        pass_terms(3);
+        assert!((LEASES..2 * LEASES).all(|key| world.is_free(key)));
+        assert!(!world.is_free(0) && !world.is_free(LEASES - 1));
     });
 }
 

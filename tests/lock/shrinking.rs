@@ -2,6 +2,7 @@
 
 use leasehold::{KeyedLock, KeyedRwLock, LockedMap};
 
+use crate::support::Task;
 use crate::support::growth::GROWS_ONCE;
 
 const BURST: u64 = 5 * GROWS_ONCE;
@@ -35,6 +36,33 @@ fn a_lock_gives_back_a_burst() {
 fn a_read_write_lock_gives_back_a_burst() {
     let lock = KeyedRwLock::<u64>::new();
     survives(|key| lock.try_write(key), &|| lock.shrink_to_fit(), &|| lock.memory_bytes());
+}
+
+#[test]
+fn readers_still_exclude_a_writer_after_a_shrink() {
+    let lock = KeyedRwLock::<u64>::new();
+    let mut readers = Vec::from_iter((0..BURST).map(|key| lock.try_read(key).unwrap()));
+    readers.truncate(BURST as usize - 10);
+    readers.drain(..readers.len() - 10);
+    lock.shrink_to_fit();
+    let locked = (0..BURST).filter(|key| lock.try_write(*key).is_none());
+    assert_eq!(Vec::from_iter(locked), Vec::from_iter(BURST - 20..BURST - 10));
+}
+
+#[test]
+fn the_waiters_of_a_locked_map_get_its_value_in_order_after_a_shrink() {
+    let map = LockedMap::<u64, u64>::new();
+    let burst = Vec::from_iter((1..BURST).map(|key| map.try_lock(key).unwrap()));
+    let mut guard = map.try_lock(0).unwrap();
+    *guard = Some(7);
+    let [cancelled, mut first, mut second] = [(); 3].map(|()| Task::waiting(map.lock(0)));
+    drop(burst);
+    map.shrink_to_fit();
+
+    drop((cancelled, guard));
+    assert!(second.run().is_none());
+    assert_eq!(first.run().unwrap().replace(8), Some(7));
+    assert_eq!(*second.run().unwrap(), Some(8));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! What the OS sees of a table that shrinks. Each test has its own process, as it measures all memory of that.
+//! What the OS sees of a table that shrinks, and forks during a shrink. Each test has its own process.
 #![cfg(all(target_os = "linux", not(leasehold_tiny)))]
 
 use std::fs;
@@ -7,9 +7,11 @@ use std::sync::{Arc, OnceLock};
 
 use super::fork::succeeds_in_child;
 use super::huge_pages::bytes_with_flag;
-use crate::support::own_process;
+use crate::support::growth::{GROWS_ONCE, active_level, crowd};
 use crate::support::table::*;
 use crate::support::threads::spawn_in;
+use crate::support::{RECLAIMED, TERM, World, own_process};
+use leasehold::Sessions;
 use leasehold::clock::ManualClock;
 use leasehold::table::{Causes, EndCause, EndEvent, WeakLeaseTable};
 
@@ -119,6 +121,34 @@ fn huge_pages_are_forbidden_in_discarded_chunks_until_these_are_used_again() {
     assert!(bytes_with_flag("hg").unwrap() >= asked - 2 * MIB);
 }
 
+/// Forks again and again while another thread runs `shrink`, and runs `in_child` in each child.
+///
+/// A thread's first call takes locks of the process, so that thread first does the same to another instance, in `warm_up`.
+fn fork_during(warm_up: impl Fn() + Sync, shrink: impl Fn() + Sync, in_child: impl Fn()) {
+    let [has_begun, is_done, may_exit] = [(); 3].map(|()| AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        spawn_in(scope, || {
+            warm_up();
+            has_begun.store(true, Relaxed);
+            shrink();
+            is_done.store(true, Relaxed);
+            // A thread's exit takes locks of the process too.
+            while !may_exit.load(Relaxed) {
+                std::thread::yield_now();
+            }
+        });
+        while !has_begun.load(Relaxed) {
+            std::thread::yield_now();
+        }
+        let mut has_failed = false;
+        while !has_failed && !is_done.load(Relaxed) {
+            has_failed = !succeeds_in_child(&in_child);
+        }
+        may_exit.store(true, Relaxed);
+        assert!(!has_failed);
+    });
+}
+
 #[test]
 fn a_child_that_loses_a_shrinker_still_sweeps_and_shrinks() {
     own_process!();
@@ -130,7 +160,12 @@ fn a_child_that_loses_a_shrinker_still_sweeps_and_shrinks() {
         burst(&table, KEYS, KEPT);
         assert!(!table.sweep(usize::MAX).unwrap().more);
         let peak = table.memory_bytes();
-        let [has_begun, is_done, may_exit] = [(); 3].map(|()| AtomicBool::new(false));
+        let warm_up = || {
+            let warm: Table = build(&clock, |setup| setup.small());
+            churn(&warm, 0, 1);
+            burst(&warm, 2_000, 0);
+            warm.shrink_to_fit();
+        };
         let in_child = || {
             table.shrink_to_fit();
             assert!(table.memory_bytes() < peak / 4);
@@ -138,29 +173,62 @@ fn a_child_that_loses_a_shrinker_still_sweeps_and_shrinks() {
             while table.sweep(usize::MAX).unwrap().more {}
             assert_eq!(table.stats().expirations, KEPT);
         };
-        std::thread::scope(|scope| {
-            spawn_in(scope, || {
-                // A thread's first call takes locks of the process, as do its start and exit.
-                let warm: Table = build(&clock, |setup| setup.small());
-                churn(&warm, 0, 1);
-                burst(&warm, 2_000, 0);
-                warm.shrink_to_fit();
-                has_begun.store(true, Relaxed);
-                table.shrink_to_fit();
-                is_done.store(true, Relaxed);
-                while !may_exit.load(Relaxed) {
-                    std::thread::yield_now();
-                }
-            });
-            while !has_begun.load(Relaxed) {
-                std::thread::yield_now();
-            }
-            let mut has_failed = false;
-            while !has_failed && !is_done.load(Relaxed) {
-                has_failed = !succeeds_in_child(in_child);
-            }
-            may_exit.store(true, Relaxed);
-            assert!(!has_failed);
-        });
+        fork_during(warm_up, || table.shrink_to_fit(), in_child);
+    }
+}
+
+#[test]
+fn a_child_that_loses_the_shrinker_of_leases_still_shrinks_grows_and_expires() {
+    own_process!();
+    const KEYS: u64 = 5 * GROWS_ONCE;
+    let after_burst = || {
+        let world = World::new();
+        let holder = world.holder("ann");
+        let mut leases = Vec::from_iter((0..KEYS).map(|key| holder.acquire(key).wait().unwrap()));
+        let hung = leases.pop().unwrap();
+        (world, hung)
+    };
+    for _ in 0..rounds(3, 30) {
+        let (world, hung) = after_burst();
+        let peak = world.leases.memory_bytes();
+        let in_child = || {
+            world.leases.shrink_to_fit();
+            assert!(world.leases.memory_bytes() < peak / 4);
+            let _next_burst = crowd(&world.leases, 2 * GROWS_ONCE, &|key| key);
+            assert!(active_level(&world.leases) > 0);
+            assert!(!world.is_free(*hung.key()));
+            world.jump(RECLAIMED + TERM / 8);
+            assert_eq!(world.leases.stats().expirations, 1);
+        };
+        let warm_up = || after_burst().0.leases.shrink_to_fit();
+        fork_during(warm_up, || world.leases.shrink_to_fit(), in_child);
+    }
+}
+
+#[test]
+fn a_child_that_loses_the_shrinker_of_sessions_still_shrinks_and_expires() {
+    own_process!();
+    const KEYS: u64 = 30_000;
+    let after_burst = |clock: ManualClock| {
+        let sessions = Sessions::<u64, [u64; 8]>::builder().clock(clock).sweep_by_hand().build();
+        (0..KEYS).for_each(|id| _ = sessions.try_insert(id, [id; 8], HOUR).unwrap());
+        (1..KEYS).for_each(|id| _ = sessions.revoke(&id).unwrap());
+        sessions.sweep();
+        sessions
+    };
+    for _ in 0..rounds(3, 30) {
+        let clock = ManualClock::new();
+        let sessions = after_burst(clock.clone());
+        let peak = sessions.memory_bytes();
+        let in_child = || {
+            sessions.shrink_to_fit();
+            assert!(sessions.memory_bytes() < peak / 3);
+            let expired = sessions.expired();
+            clock.advance(2 * HOUR);
+            sessions.sweep();
+            assert_eq!(Vec::from_iter(expired.try_iter().map(|it| it.key)), [0]);
+        };
+        let warm_up = || after_burst(ManualClock::new()).shrink_to_fit();
+        fork_during(warm_up, || sessions.shrink_to_fit(), in_child);
     }
 }

@@ -6,6 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Barrier;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread;
+use std::time::Duration;
 
 use leasehold::Sessions;
 use leasehold::clock::ManualClock;
@@ -153,6 +154,29 @@ fn a_shrink_gives_back_a_burst_that_has_expired_without_a_sweep() {
     sessions.shrink_to_fit();
     assert!(sessions.memory_bytes() < peak / 3, "{peak}, then {}", sessions.memory_bytes());
     assert_eq!(sessions.stats().expirations, 5 * BURST);
+}
+
+/// The sweeper keeps the pages that it works on, so it can take more than one call.
+#[test]
+fn default_sessions_give_back_a_burst_while_their_sweeper_runs() {
+    let sessions = Sessions::<u64, [u64; 8]>::new();
+    let mut expired = sessions.expired();
+    (0..5 * BURST).for_each(|id| _ = sessions.try_insert(id, [id; 8], DAY).unwrap());
+    let peak = sessions.memory_bytes();
+    (0..5 * BURST).for_each(|id| _ = sessions.revoke(&id).unwrap());
+    let shrink_beside_expiries = |_| {
+        for id in 0..100 {
+            sessions.try_insert(id, [id; 8], Duration::from_micros(100 * (id + 1))).unwrap();
+        }
+        sessions.shrink_to_fit();
+        for _ in 0..100 {
+            let session = expired.recv_timeout(LONG).unwrap();
+            assert_eq!(session.value, [session.key; 8]);
+        }
+        sessions.memory_bytes()
+    };
+    let least = (0..5).map(shrink_beside_expiries).min().unwrap();
+    assert!(least < peak / 3 || cfg!(leasehold_tiny), "{least} of {peak} bytes are left");
 }
 
 #[test]

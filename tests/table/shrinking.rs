@@ -253,3 +253,33 @@ fn leases_exclude_each_other_beside_shrinkers() {
     bursts_beside_shrinkers(|number| number);
     bursts_beside_shrinkers(|number| number.to_string());
 }
+
+/// A sweep and a merge can both find a lease expired, and a release can meet the merge that moves its entry.
+#[test]
+fn each_end_is_reported_once_beside_a_shrinker() {
+    const KEYS: u64 = 60 * SLOTS;
+    let clock = ManualClock::new();
+    let table: Table = build(&clock, |setup| setup.shards(2).sweep_by_hand().events(Causes::ALL));
+    let mut ends = table.subscribe(2 * KEYS as usize).unwrap();
+    for round in 0..rounds(8, 400) as u64 {
+        let keys = round * KEYS..(round + 1) * KEYS;
+        let grants = hold(&table, keys.clone());
+        std::thread::scope(|scope| {
+            spawn_in(scope, || (0..3).for_each(|_| table.shrink_to_fit()));
+            for (key, grant) in keys.clone().zip(grants) {
+                if key % 10 != 0 {
+                    table.release(grant).unwrap();
+                }
+            }
+            clock.advance(2 * HOUR);
+            sweep(&table);
+        });
+        sweep(&table);
+
+        let ended = std::iter::from_fn(|| ends.try_recv());
+        let mut ended = Vec::from_iter(ended.map(|end| (end.key, end.cause)));
+        ended.sort_by_key(|(key, _)| *key);
+        let cause = |key| if key % 10 == 0 { EndCause::Expired } else { EndCause::Released };
+        assert!(ended.into_iter().eq(keys.map(|key| (key, cause(key)))));
+    }
+}

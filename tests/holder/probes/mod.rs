@@ -11,6 +11,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use fastrand::Rng;
+use support::growth::{GROWS_ONCE, crowd};
 use support::schedules::{Draw, for_seeds, rounds};
 use support::{RECLAIMED, TERM, Task};
 
@@ -37,6 +38,26 @@ fn a_busy_executor_loses_no_lease_and_a_blocked_one_loses_all() {
             service.run(Load::Blocked, TERM * 3);
             assert_eq!(service.passed_on(), count);
         }
+    }
+}
+
+#[test]
+fn shrinks_cost_a_busy_executor_no_lease_and_a_blocked_one_still_loses_all() {
+    const COUNT: usize = 2_000;
+    for mode in LEASE_MODES {
+        let mut service = Service::with_workers(mode, 1);
+        let burst = crowd(&service.leases, 2 * GROWS_ONCE, &|key| key);
+        (0..COUNT).for_each(|_| service.spawn(TERM, Habit::Idle));
+        drop(burst);
+        for _ in 0..8 {
+            service.leases.shrink_to_fit();
+            service.run(Load::Busy(TERM / 1_000), TERM / 2);
+        }
+        assert_eq!(service.lost(), [], "{mode:?}");
+
+        service.leases.shrink_to_fit();
+        service.run(Load::Blocked, TERM * 3);
+        assert_eq!(service.passed_on(), COUNT, "{mode:?}");
     }
 }
 

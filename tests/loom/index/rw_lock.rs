@@ -4,8 +4,8 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-use leasehold::KeyedRwLock;
 use leasehold::lock::{ReadGuard, WriteGuard};
+use leasehold::{KeyedRwLock, fence_hazard_pointers};
 use loom::cell::UnsafeCell;
 
 use super::returns::{Course, DOWN_AND_UP, NEW_GROWTH, RETURN, Step};
@@ -250,5 +250,23 @@ fn two_readers_on_different_levels() {
         drop(first);
         world.assert_free();
         outcomes.reach("both");
+    });
+}
+
+/// The lock has its own path to a cell, which must also announce its claim before the lines are discarded.
+#[test]
+fn a_reader_against_a_shrink() {
+    fence_hazard_pointers();
+    explore(3, &["found"], |outcomes| {
+        let world = World::new();
+        world.lock().grow_index();
+        let reader = world.clone();
+        let shrinker = world.clone();
+        let read = move || reader.lock().try_read(1).unwrap();
+        let (_guard, ()) = outcomes.race_two(read, move || shrinker.lock().shrink_to_fit());
+        assert!(!world.try_write()());
+        world.lock().grow_index();
+        assert!(!world.try_write()());
+        outcomes.reach("found");
     });
 }

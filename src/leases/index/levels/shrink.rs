@@ -229,6 +229,7 @@ impl Index {
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod tests {
     use crate::leases::Leases;
+    use crate::sync::hazard::domain::Domain;
 
     #[test]
     fn a_pause_of_growth_ends_if_its_shrinker_is_lost() {
@@ -243,5 +244,21 @@ mod tests {
         drop(upkeep);
         index.grow_after(0);
         assert_eq!(index.active(), 1);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_stalled_claim_leaves_the_lines_to_the_next_call() {
+        let leases = Leases::<u64>::default();
+        let index = leases.state().index();
+        index.grow_after(0);
+        let grown = index.bytes().lines;
+        index.shrink(&Domain::new(), &|_| None);
+        assert_eq!(index.bytes().lines, grown);
+
+        index.grow_after(0);
+        assert_eq!(index.active(), 1, "the pause of growth has ended");
+        leases.shrink_to_fit();
+        assert!(index.bytes().lines < grown);
     }
 }
