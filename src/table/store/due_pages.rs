@@ -119,7 +119,7 @@ impl<K> DuePages<K> {
         if let Some(horizon) = &self.horizon {
             horizon.take_listed();
         }
-        // Acquire: pairs with `push`. There is no ABA problem, as the stack is only ever taken as a whole.
+        // Acquire: pairs with `push`. A link cannot dangle, as pages live as long as the table.
         TakenDuePages(self.top.swap(ptr::null_mut(), Ordering::Acquire))
     }
 }
