@@ -147,18 +147,19 @@ fn measure(subject: Subject, keys: Keys, settings: Settings) {
 /// Prints the first three bursts, and every tenth and the last of the others.
 fn print_bursts(bursts: &[Burst]) {
     println!(
-        "  burst    peak  released  shrunk   later  fill ms  call ms  step before, after the call"
+        "  burst    peak  released  shrunk   later  address space  fill ms  call ms  step before, after the call"
     );
     for (number, burst) in (1_usize..).zip(bursts) {
         if number > 3 && !number.is_multiple_of(10) && number < bursts.len() {
             continue;
         }
         println!(
-            "  {number:5} {:7.1} {:9.1} {:7.1} {:7.1} {:8} {:8} {:12.2} {:6.2}",
+            "  {number:5} {:7.1} {:9.1} {:7.1} {:7.1} {:14.1} {:8} {:8} {:12.2} {:6.2}",
             burst.peak.resident,
             burst.released.resident,
             burst.shrunk.resident,
             burst.later.resident,
+            burst.later.address_space,
             burst.fill.as_millis(),
             burst.call.as_millis(),
             burst.step_before_call,

@@ -127,7 +127,9 @@ impl<'a, S: Store> Run<'a, S> {
         let mut run = Self {
             store,
             settings,
-            steady: take_all(store, 0..STEADY_KEYS).into(),
+            steady: (0..STEADY_KEYS)
+                .map(|number| store.take(S::Key::from_number(number)))
+                .collect(),
             next_key: STEADY_KEYS,
             fresh_step: Duration::ZERO,
             baseline: 0.0,
@@ -216,7 +218,19 @@ impl<'a, S: Store> Run<'a, S> {
 }
 
 fn take_all<S: Store>(store: &S, numbers: Range<u64>) -> Vec<S::Held<'_>> {
-    numbers.map(|number| store.take(S::Key::from_number(number))).collect()
+    let mut held = Vec::with_capacity(capacity_outside_heap::<S::Held<'_>>(&numbers));
+    held.extend(numbers.map(|number| store.take(S::Key::from_number(number))));
+    held
+}
+
+/// Returns a capacity for the caller's list of guards with which glibc maps it apart, and unmaps it when it is dropped.
+///
+/// Otherwise the lists of later bursts come from the heap, where any small block above them keeps their address space.
+fn capacity_outside_heap<T>(numbers: &Range<u64>) -> usize {
+    /// glibc raises its `M_MMAP_THRESHOLD` to the size of each mapped block that is freed, but no further than this.
+    const THRESHOLD_MAX: usize = 32 << 20;
+    let len = (numbers.end - numbers.start) as usize;
+    len.max(THRESHOLD_MAX / size_of::<T>().max(1) + 1)
 }
 
 /// Releases all keys but one in `interval`, and returns those.
