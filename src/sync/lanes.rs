@@ -58,6 +58,12 @@ impl Lanes {
         }
     }
 
+    /// Moves the calling thread to a lane. Returns `false` if it was there already.
+    #[cold]
+    pub(crate) fn move_to(self, lane: usize) -> bool {
+        CHOSEN.with(|chosen| chosen[self as usize].replace(lane)) != lane
+    }
+
     fn choose(self, lane: usize) -> usize {
         CHOSEN.with(|chosen| chosen[self as usize].set(lane));
         lane
