@@ -58,6 +58,7 @@ fn the_waiters_of_a_locked_map_get_its_value_in_order_after_a_shrink() {
     let [cancelled, mut first, mut second] = [(); 3].map(|()| Task::waiting(map.lock(0)));
     drop(burst);
     map.shrink_to_fit();
+    assert!(map.try_lock(0).is_none());
 
     drop((cancelled, guard));
     assert!(second.run().is_none());
