@@ -121,10 +121,11 @@ fn huge_pages_are_forbidden_in_discarded_chunks_until_these_are_used_again() {
     assert!(bytes_with_flag("hg").unwrap() >= asked - 2 * MIB);
 }
 
-/// Forks again and again while another thread runs `shrink`, and runs `in_child` in each child.
+/// Forks again and again while another thread runs `shrink`, and runs `in_child` in each child. Returns `false` if the
+/// shrink was over before the first fork.
 ///
 /// A thread's first call takes locks of the process, so that thread first does the same to another instance, in `warm_up`.
-fn fork_during(warm_up: impl Fn() + Sync, shrink: impl Fn() + Sync, in_child: impl Fn()) {
+fn fork_during(warm_up: impl Fn() + Sync, shrink: impl Fn() + Sync, in_child: impl Fn()) -> bool {
     let [has_begun, is_done, may_exit] = [(); 3].map(|()| AtomicBool::new(false));
     std::thread::scope(|scope| {
         spawn_in(scope, || {
@@ -140,13 +141,16 @@ fn fork_during(warm_up: impl Fn() + Sync, shrink: impl Fn() + Sync, in_child: im
         while !has_begun.load(Relaxed) {
             std::thread::yield_now();
         }
+        let mut has_forked = false;
         let mut has_failed = false;
         while !has_failed && !is_done.load(Relaxed) {
+            has_forked = true;
             has_failed = !succeeds_in_child(&in_child);
         }
         may_exit.store(true, Relaxed);
         assert!(!has_failed);
-    });
+        has_forked
+    })
 }
 
 #[test]
@@ -154,7 +158,8 @@ fn a_child_that_loses_a_shrinker_still_sweeps_and_shrinks() {
     own_process!();
     const KEYS: u64 = 20_000;
     const KEPT: u64 = 10;
-    for _ in 0..rounds(3, 30) {
+    let mut forked_rounds = 0;
+    while forked_rounds < rounds(3, 30) {
         let clock = ManualClock::new();
         let table = build(&clock, |setup| setup.shards(1).sweep_by_hand());
         burst(&table, KEYS, KEPT);
@@ -173,7 +178,9 @@ fn a_child_that_loses_a_shrinker_still_sweeps_and_shrinks() {
             while table.sweep(usize::MAX).unwrap().more {}
             assert_eq!(table.stats().expirations, KEPT);
         };
-        fork_during(warm_up, || table.shrink_to_fit(), in_child);
+        if fork_during(warm_up, || table.shrink_to_fit(), in_child) {
+            forked_rounds += 1;
+        }
     }
 }
 
@@ -188,7 +195,8 @@ fn a_child_that_loses_the_shrinker_of_leases_still_shrinks_grows_and_expires() {
         let hung = leases.pop().unwrap();
         (world, hung)
     };
-    for _ in 0..rounds(3, 30) {
+    let mut forked_rounds = 0;
+    while forked_rounds < rounds(3, 30) {
         let (world, hung) = after_burst();
         let peak = world.leases.memory_bytes();
         let in_child = || {
@@ -201,7 +209,9 @@ fn a_child_that_loses_the_shrinker_of_leases_still_shrinks_grows_and_expires() {
             assert_eq!(world.leases.stats().expirations, 1);
         };
         let warm_up = || after_burst().0.leases.shrink_to_fit();
-        fork_during(warm_up, || world.leases.shrink_to_fit(), in_child);
+        if fork_during(warm_up, || world.leases.shrink_to_fit(), in_child) {
+            forked_rounds += 1;
+        }
     }
 }
 
@@ -216,7 +226,8 @@ fn a_child_that_loses_the_shrinker_of_sessions_still_shrinks_and_expires() {
         sessions.sweep();
         sessions
     };
-    for _ in 0..rounds(3, 30) {
+    let mut forked_rounds = 0;
+    while forked_rounds < rounds(3, 30) {
         let clock = ManualClock::new();
         let sessions = after_burst(clock.clone());
         let peak = sessions.memory_bytes();
@@ -229,6 +240,8 @@ fn a_child_that_loses_the_shrinker_of_sessions_still_shrinks_and_expires() {
             assert_eq!(Vec::from_iter(expired.try_iter().map(|it| it.key)), [0]);
         };
         let warm_up = || after_burst(ManualClock::new()).shrink_to_fit();
-        fork_during(warm_up, || sessions.shrink_to_fit(), in_child);
+        if fork_during(warm_up, || sessions.shrink_to_fit(), in_child) {
+            forked_rounds += 1;
+        }
     }
 }
