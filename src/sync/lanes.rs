@@ -58,10 +58,10 @@ impl Lanes {
         }
     }
 
-    /// Moves the calling thread to a lane. Returns `false` if it was there already.
+    /// Moves the calling thread to a lane.
     #[cold]
-    pub(crate) fn move_to(self, lane: usize) -> bool {
-        CHOSEN.with(|chosen| chosen[self as usize].replace(lane)) != lane
+    pub(crate) fn move_to(self, lane: usize) {
+        self.choose(lane);
     }
 
     fn choose(self, lane: usize) -> usize {
