@@ -2,20 +2,23 @@
 //!
 //! The numbers are read one after the other, without synchronization. Any verdict is safe: it affects only speed and memory.
 
+use crate::sync::atomic::Ordering;
+use crate::sync::std_atomic::AtomicBool as Hint;
+
 /// The slots that any lane may have. It gets more only by a [`Verdict`].
 pub(super) const LANE_SLOTS: usize = 256;
 
 /// The use of one roster.
 #[derive(Clone, Copy)]
-pub(super) struct Usage {
+pub(super) struct Usage<'a> {
     pub(super) slots: usize,
     /// The references to the roster's lane or holder. Each request has one.
     pub(super) references: usize,
-    /// Whether a shrink has ever parked one of the slots.
-    pub(super) was_shrunk: bool,
+    /// Whether a shrink has parked slots since the roster was last found full. A roster of one slot has no such flag.
+    pub(super) has_room: Option<&'a Hint>,
 }
 
-impl Usage {
+impl Usage<'_> {
     fn requests(self) -> usize {
         self.references.min(self.slots)
     }
@@ -47,10 +50,16 @@ pub(super) struct Census {
 }
 
 impl Census {
-    /// Begins with the holder's own roster.
-    pub(super) fn new(full_slots: usize, own: Usage) -> Self {
+    /// Begins with the lane that is full, and the holder's own roster.
+    pub(super) fn begin(full: Usage<'_>, own: Usage<'_>) -> Self {
+        // No thread moves back here before the next shrink. It could otherwise alternate between two lanes that are
+        // each too small for it.
+        if let Some(has_room) = full.has_room {
+            // Relaxed: a hint.
+            has_room.store(false, Ordering::Relaxed);
+        }
         Self {
-            full_slots,
+            full_slots: full.slots,
             lanes: 0,
             requests: own.requests(),
             further_slots: 0,
@@ -60,13 +69,15 @@ impl Census {
     }
 
     /// Counts the next lane.
-    pub(super) fn add(&mut self, lane: Usage) {
+    pub(super) fn add(&mut self, lane: Usage<'_>) {
         let requests = lane.requests();
         self.requests += requests;
         self.further_slots += lane.slots.saturating_sub(LANE_SLOTS);
 
+        // Relaxed: a hint.
+        let has_room = lane.has_room.is_some_and(|has_room| has_room.load(Ordering::Relaxed));
         // A lane with many requests probably has a running thread, with which the newcomer would collide.
-        let is_vacant = lane.was_shrunk && requests < self.full_slots / 2;
+        let is_vacant = has_room && requests < self.full_slots / 2;
         let idle = lane.slots - requests;
         if is_vacant && idle > self.most_idle {
             self.vacant_lane = Some(self.lanes);
@@ -88,13 +99,15 @@ impl Census {
 mod tests {
     use super::*;
 
-    const FULL: Usage = Usage { slots: LANE_SLOTS, references: LANE_SLOTS + 1, was_shrunk: true };
-    const VACANT: Usage = Usage { slots: 100_000, references: 10, was_shrunk: true };
+    static SET: Hint = Hint::new(true);
+    static UNSET: Hint = Hint::new(false);
+    const FULL: Usage<'_> = Usage { slots: LANE_SLOTS, references: LANE_SLOTS + 1, has_room: None };
+    const VACANT: Usage<'_> = Usage { slots: 100_000, references: 10, has_room: Some(&SET) };
 
     /// The first lane is the full one.
-    fn verdict(lanes: &[Usage]) -> Verdict {
-        let own = Usage { slots: 1, references: 1, was_shrunk: false };
-        let mut census = Census::new(lanes[0].slots, own);
+    fn verdict(lanes: &[Usage<'_>]) -> Verdict {
+        let own = Usage { slots: 1, references: 1, has_room: None };
+        let mut census = Census::begin(lanes[0], own);
         lanes.iter().for_each(|lane| census.add(*lane));
         census.verdict()
     }
@@ -107,7 +120,7 @@ mod tests {
 
     #[test]
     fn no_thread_moves_without_a_shrink_or_to_a_busy_or_small_lane() {
-        assert_eq!(verdict(&[FULL, Usage { was_shrunk: false, ..VACANT }]), Verdict::Overflow);
+        assert_eq!(verdict(&[FULL, Usage { has_room: Some(&UNSET), ..VACANT }]), Verdict::Overflow);
         assert_eq!(verdict(&[FULL, Usage { references: 200, ..VACANT }]), Verdict::Overflow);
         assert_eq!(verdict(&[FULL, Usage { slots: LANE_SLOTS, ..VACANT }]), Verdict::Grow);
     }
