@@ -131,8 +131,9 @@ impl<T: Pooled> Segment<T> {
             // Release: as in `Roster::push`.
             used.fetch_sub(1, Ordering::Release);
         }
-        // Relaxed, both: hints.
+        // Relaxed: a hint.
         segments.has_parked.store(true, Ordering::Relaxed);
+        // Relaxed: it only steers threads between lanes.
         segments.has_room.store(true, Ordering::Relaxed);
         self.reserve.park(offset, self.slots.len());
     }
