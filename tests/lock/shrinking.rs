@@ -1,5 +1,8 @@
 //! The locks give back the memory of a burst, and keep their guards and values.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+
 use leasehold::{KeyedLock, KeyedRwLock, LockedMap};
 
 use crate::support::Task;
@@ -90,4 +93,42 @@ fn a_locked_map_counts_and_shrinks_the_storage_of_its_values() {
     let (left, needed) = (map.memory_bytes(), fresh.memory_bytes());
     assert!(left < needed * 3 / 2, "{left} bytes, where {needed} would do");
     assert!((0..VALUES).filter(stays).all(|key| *map.lock(key).wait() == Some(key)));
+}
+
+#[test]
+fn a_locked_map_loses_no_update_beside_bursts_and_two_shrinkers() {
+    const COUNTERS: u64 = 100;
+    let map = LockedMap::<u64, u64>::new();
+    let bursts = || {
+        let keys = COUNTERS..COUNTERS + 2 * GROWS_ONCE;
+        for _ in 0..3 {
+            let mut guards = Vec::from_iter(keys.clone().map(|key| map.lock(key).wait()));
+            guards.iter_mut().for_each(|guard| assert_eq!(guard.replace(1), None));
+            drop(guards);
+            keys.clone().for_each(|key| assert_eq!(map.lock(key).wait().take(), Some(1)));
+        }
+    };
+    // Each thread continues until the bursts have ended, and returns its number of rounds.
+    let is_done = AtomicBool::new(false);
+    let repeat = |round: &dyn Fn()| {
+        let mut rounds = 0;
+        while rounds == 0 || !is_done.load(Relaxed) {
+            round();
+            rounds += 1;
+        }
+        rounds
+    };
+    let count = || (0..COUNTERS).for_each(|key| *map.lock(key).wait().get_or_insert(0) += 1);
+
+    let rounds: u64 = thread::scope(|scope| {
+        let counters = [(); 2].map(|()| scope.spawn(|| repeat(&count)));
+        for _ in 0..2 {
+            scope.spawn(|| repeat(&|| map.shrink_to_fit()));
+        }
+        let outcome = scope.spawn(bursts).join();
+        is_done.store(true, Relaxed);
+        outcome.unwrap();
+        counters.into_iter().map(|counter| counter.join().unwrap()).sum()
+    });
+    assert!((0..COUNTERS).all(|key| *map.lock(key).wait() == Some(rounds)));
 }

@@ -1,7 +1,7 @@
 //! What the OS sees when `Leases` give their memory back.
 #![cfg(all(target_os = "linux", target_env = "gnu", not(leasehold_tiny)))]
 
-use std::fs;
+use std::{fs, thread};
 
 use leasehold::{Holder, Lease};
 
@@ -131,4 +131,50 @@ fn neither_a_second_call_nor_the_drop_touches_what_was_given_back() {
     // The burst had about 7,000 pages of 4 KiB.
     let faults = page_faults() - before;
     assert!(is_emulated() || faults < 300, "{faults} page faults");
+}
+
+/// Lets each `madvise` of the calling thread fail, as on locked memory.
+fn reject_advice() {
+    let step = |code: u32, jf, k| libc::sock_filter { code: code as u16, jt: 0, jf, k };
+    let mut steps = [
+        // The number of the system call is the first word.
+        step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
+        step(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 1, libc::SYS_madvise as u32),
+        step(libc::BPF_RET | libc::BPF_K, 0, libc::SECCOMP_RET_ERRNO | libc::EINVAL as u32),
+        step(libc::BPF_RET | libc::BPF_K, 0, libc::SECCOMP_RET_ALLOW),
+    ];
+    let filter = libc::sock_fprog { len: steps.len() as u16, filter: steps.as_mut_ptr() };
+    let [off, on, mode]: [libc::c_ulong; 3] = [0, 1, libc::SECCOMP_MODE_FILTER.into()];
+    // SAFETY: the arguments are those of `seccomp(2)`, and the kernel copies the filter.
+    unsafe {
+        assert_eq!(libc::prctl(libc::PR_SET_NO_NEW_PRIVS, on, off, off, off), 0);
+        assert_eq!(libc::prctl(libc::PR_SET_SECCOMP, mode, &raw const filter), 0);
+    }
+}
+
+#[test]
+fn memory_that_the_os_has_kept_is_counted_and_goes_with_the_next_call() {
+    own_process!();
+    if is_emulated() {
+        return;
+    }
+    let world = World::new();
+    let holder = world.holder("ann");
+    let survivor = burst(&holder, BURST).pop().unwrap();
+    let peak = world.leases.memory_bytes();
+
+    let leases = world.leases.clone();
+    let rejected_call = thread::spawn(move || {
+        reject_advice();
+        leases.shrink_to_fit();
+    });
+    rejected_call.join().unwrap();
+    let kept = world.leases.memory_bytes();
+    assert!(kept > peak / 10 * 9, "{kept} of {peak} bytes are counted");
+
+    world.leases.shrink_to_fit();
+    let left = world.leases.memory_bytes();
+    assert!(left < peak / 8, "{left} of {peak} bytes are left");
+    assert!(survivor.check().is_ok());
+    assert!(!world.is_free(BURST - 1));
 }
