@@ -36,7 +36,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             // The distance from the start wraps when the circle is complete.
             match next.wrapping_sub(start) {
                 distance if distance > searched => searched = distance,
-                _ => return false,
+                // A shrinker or another thread may have evicted the idle resources before the search reached them.
+                _ => return !self.capacity.is_full(),
             }
         }
     }
@@ -58,5 +59,33 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             shard.replace_evicting_idle(page, ctx);
         }
         has_idle
+    }
+}
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use core::time::Duration;
+
+    use super::*;
+    use crate::table::{HolderId, LeaseTable};
+
+    /// The shrink comes after a request has found the table full, and before its search.
+    #[test]
+    fn a_search_finds_the_room_that_a_shrink_has_made() {
+        let table = LeaseTable::<u64>::builder().max_capacity(2).build().unwrap();
+        let take = |key| table.try_acquire(&key, HolderId::mint(), Duration::from_secs(3_600));
+        let engine = table.engine();
+        let finds_room = || {
+            let pinned = engine.pin();
+            engine.evict_idle(Hash::from_bits(0), &engine.ctx(engine.clock.now(), &pinned))
+        };
+        let _held = take(0).unwrap();
+        drop(take(1).unwrap());
+        table.shrink_to_fit();
+        assert_eq!(table.resource_count(), 1);
+        assert!(finds_room());
+
+        let _last = take(2).unwrap();
+        assert!(!finds_room());
     }
 }
