@@ -245,3 +245,19 @@ fn a_child_that_loses_the_shrinker_of_sessions_still_shrinks_and_expires() {
         }
     }
 }
+
+/// All its pages are in use, so the copies that evict the keys need another chunk, which is a huge page.
+#[test]
+fn a_preallocated_table_does_not_keep_the_chunk_that_its_shrink_adds() {
+    own_process!();
+    let table = leasehold::table::LeaseTable::<String>::builder().capacity(400_000);
+    let table = table.sweep_by_hand().build().unwrap();
+    for key in 0..100 {
+        drop(table.try_acquire(&key.to_string(), holder(1), HOUR).unwrap());
+    }
+    let (counted, measured) = (table.memory_bytes(), resident());
+    table.shrink_to_fit();
+    assert_eq!(table.resource_count(), 0);
+    assert!(table.memory_bytes() < counted + MIB / 4, "{counted}, then {}", table.memory_bytes());
+    assert!(resident() < measured + MIB, "{measured}, then {}", resident());
+}

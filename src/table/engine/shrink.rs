@@ -107,6 +107,7 @@ impl<K: Key> Shrinker<'_, K> {
     /// Takes all steps, unless another thread keeps shrinking the table for about a second.
     pub(crate) fn shrink_to_fit(&self) {
         let Some(_turn) = self.shrinking.wait_for_turn() else { return };
+        let allocated = self.arena.bytes();
 
         // 1. Merge.
         for number in 0..self.shards.len() {
@@ -130,8 +131,8 @@ impl<K: Key> Shrinker<'_, K> {
         // 4. Unlist, and trim.
         self.trim_schedule();
 
-        // 5. Discard.
-        if is_worthwhile {
+        // 5. Discard. The copies may have added a chunk, which is resident as a whole if it is a huge page.
+        if is_worthwhile || (IS_SUPPORTED && self.arena.bytes() > allocated) {
             self.arena.park_fresh();
             // SAFETY: this thread has the turn.
             unsafe { self.arena.discard() };
