@@ -281,6 +281,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         cursor: Cursor,
     ) -> Option<Vec<(K, LeaseInfo)>> {
         let now = self.clock.now();
+        let is_merged = cursor.has_passed(page.hash_range().prefix);
         let mut leases = Vec::new();
         for (index, slot) in page.slots().iter().enumerate() {
             let word = slot.word();
@@ -289,7 +290,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             }
             if let Some(info) = self.info(&SlotRef::new(page, index, word), now) {
                 // SAFETY: a leased slot is published, and the caller's pin protects its page.
-                if unsafe { self.has_passed(cursor, page, slot) } {
+                if is_merged && unsafe { self.has_passed(cursor, page, slot) } {
                     continue;
                 }
                 // SAFETY: as above.

@@ -39,6 +39,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// Returns the number of valid leases.
     ///
     /// This scans every slot of the table. A lease that begins or ends meanwhile may be missed.
+    /// If a page splits or merges meanwhile, the scan may hash that page's keys, so that it counts none twice.
     ///
     /// # Example
     ///
@@ -78,7 +79,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
         !self.engine.has_valid_lease()
     }
 
-    /// Returns the number of resources in the table, held or not. This scans every slot of the table.
+    /// Returns the number of resources in the table, held or not. This scans the table as [`len`](Self::len) does.
     ///
     /// # Example
     ///
