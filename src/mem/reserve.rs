@@ -30,6 +30,9 @@ const GROUP: usize = 32;
 /// The shrinker withholds about so many bytes at a time, or one word's items. A smaller batch would split huge pages.
 const BATCH_BYTES: usize = HUGE_PAGE;
 
+/// Acts on a run of items while they are withheld.
+type VisitRun<'a> = &'a dyn Fn(Range<usize>);
+
 /// A word of the bitmap: bit `n` of each field is for item `n` of the group.
 #[derive(Clone, Copy)]
 struct Group {
@@ -150,20 +153,37 @@ impl Reserve {
     /// The caller is the shrinker. The conditions of [`discard`](crate::mem::discard) hold for each item in the reserve.
     #[inline]
     pub(crate) unsafe fn discard(&self, items: Items, name_words: NameWords<'_, '_>) {
+        // SAFETY: by the contract.
+        unsafe { self.discard_and_visit(items, name_words, None) };
+    }
+
+    /// Like [`discard`](Self::discard). It also passes each run of items in the reserve to `visit`, newly parked or not,
+    /// while no thread can take them.
+    ///
+    /// # Safety
+    ///
+    /// As for `discard`.
+    #[inline]
+    pub(crate) unsafe fn discard_and_visit(
+        &self,
+        items: Items,
+        name_words: NameWords<'_, '_>,
+        visit: Option<VisitRun<'_>>,
+    ) {
         let Some(bitmap) = self.0.get() else { return };
         let len = bitmap.groups.len();
         let batch = (BATCH_BYTES / items.item_bytes).div_ceil(GROUP).max(1);
         let mut is_advised = !items.is_large();
         for start in (0..len).step_by(batch) {
             let batch = start..len.min(start + batch);
-            if batch.clone().all(|at| bitmap.group(at).pending() == 0) {
+            if visit.is_none() && batch.clone().all(|at| bitmap.group(at).pending() == 0) {
                 continue;
             }
             if !core::mem::replace(&mut is_advised, true) {
                 items.forbid_huge_pages();
             }
             // SAFETY: by the contract.
-            unsafe { bitmap.discard_batch(batch, items, name_words) };
+            unsafe { bitmap.discard_batch(batch, items, name_words, visit) };
         }
     }
 
@@ -278,6 +298,7 @@ impl Bitmap {
         batch: Range<usize>,
         items: Items,
         name_words: NameWords<'_, '_>,
+        visit: Option<VisitRun<'_>>,
     ) {
         // 1. Withhold the batch, and the neighbours that can share an OS page with it.
         let margin = (os_page() - 1).div_ceil(items.item_bytes).div_ceil(GROUP);
@@ -292,9 +313,12 @@ impl Bitmap {
         }
         let before = |at: usize| before[at - held.start];
 
-        // 2. Discard each run that has a pending item.
+        // 2. Visit each run, and discard it if it has a pending item.
         let mut is_done = true;
         for_each_run(held.clone(), &|at| before(at).inside(), &mut |run| {
+            if let Some(visit) = visit {
+                visit(run.clone());
+            }
             let is_pending =
                 |index: usize| (before(index / GROUP).pending() >> (index % GROUP)) & 1 == 1;
             if run.clone().any(is_pending) {

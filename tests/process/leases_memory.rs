@@ -6,7 +6,7 @@ use std::{fs, thread};
 use leasehold::{Holder, Lease};
 
 use super::rosters::resident_kib;
-use crate::support::{World, own_process};
+use crate::support::{Task, World, own_process};
 
 const BURST: u64 = 200_000;
 
@@ -93,6 +93,35 @@ fn a_holders_burst_goes_back_to_the_os() {
 fn a_burst_of_holders_goes_back_to_the_os() {
     own_process!();
     gauge_follows_the_resident_memory(|world, _, key| world.acquire("bob", key));
+}
+
+/// glibc writes the zeros of a block that it takes from freed memory, so its unused part is resident too.
+#[test]
+fn a_burst_in_a_used_heap_goes_back_to_the_os() {
+    own_process!();
+    if is_emulated() || has_huge_pages_always() {
+        return;
+    }
+    // The last segment of the roster stays nearly unused.
+    const COUNT: u64 = (1 << 17) + 5_000;
+    let mut leases = Vec::with_capacity(COUNT as usize);
+    // The last block keeps the others from leaving the heap.
+    let _last_block = Vec::from_iter((0..50_000).map(|_| vec![1_u8; 1_000])).pop();
+    let start = resident_bytes();
+
+    let world = World::new();
+    let holder = world.holder("ann");
+    leases.extend((0..COUNT).map(|key| holder.acquire(key).wait().unwrap()));
+    // A few watched leases let each large segment allocate its notes.
+    for lease in leases.iter().step_by(1 << 13) {
+        drop(Task::waiting(lease.ended()));
+    }
+    let peak = resident_bytes() - start;
+
+    drop(leases);
+    world.leases.shrink_to_fit();
+    let left = resident_bytes().saturating_sub(start);
+    assert!(left < peak / 12, "{left} of {peak} bytes are left");
 }
 
 /// Otherwise the kernel would refill them in the background. The advice costs mappings, so small allocations get none.

@@ -3,6 +3,7 @@
 //! An event may race with a later call of its task. So each call stores a different limit. The event reads the limit,
 //! checks that its wait has not ended, and lowers the limit by CAS. That fails if the task has asked again.
 
+use crate::mem::discard::simulated::Words;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_atomic;
 
@@ -38,5 +39,18 @@ impl RenewalPlan {
         // Relaxed, both: a renewal that misses this was under way already.
         let _ =
             self.limit.compare_exchange(seen, tick.min(seen), Ordering::Relaxed, Ordering::Relaxed);
+    }
+
+    /// Returns whether the plan equals one that was never used.
+    #[inline]
+    pub(crate) fn is_zero(&self) -> bool {
+        // Relaxed: a caller that relies on it has acquired the slot.
+        self.limit() == 0 && self.requests.load(Ordering::Relaxed) == 0
+    }
+
+    /// Names the limit for a simulated discard.
+    #[inline]
+    pub(crate) fn name_limit<'a>(&'a self, words: &mut Words<'a>) {
+        words.atomic(&self.limit);
     }
 }

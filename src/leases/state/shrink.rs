@@ -73,6 +73,7 @@ mod tests {
     use core::time::Duration;
 
     use crate::leases::Leases;
+    use crate::mem::discard::IS_SUPPORTED;
 
     #[test]
     fn later_bursts_reuse_the_parked_slots() {
@@ -81,7 +82,7 @@ mod tests {
         for _ in 0..3 {
             drop(Vec::from_iter((0..2_000).map(|key| holder.acquire(key).wait().unwrap())));
             leases.shrink_to_fit();
-            assert_eq!(holder.state().roster.len(), 2_000);
+            assert_eq!(holder.state().roster.len(), if IS_SUPPORTED { 2_048 } else { 2_000 });
         }
     }
 }

@@ -1,3 +1,4 @@
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use super::*;
@@ -26,6 +27,25 @@ fn discardable(parked: &BTreeSet<usize>, items: &[Item]) -> usize {
     let bytes =
         runs.map(|run| Items::of(items).os_pages(run[0]..run[0] + run.len(), os_page()).len());
     if IS_SUPPORTED { bytes.sum() } else { 0 }
+}
+
+#[test]
+fn a_visit_meets_old_and_new_items_while_none_can_be_taken() {
+    let items = items(100);
+    let reserve = Reserve::default();
+    (10..20).for_each(|index| reserve.park(index, 100));
+    discard(&reserve, &items);
+    (70..80).for_each(|index| reserve.park(index, 100));
+
+    let visited = RefCell::new(Vec::new());
+    let visit = |run| {
+        assert!(reserve.take(1).is_none());
+        visited.borrow_mut().push(run);
+    };
+    // SAFETY: the items are atomics that no other thread has.
+    unsafe { reserve.discard_and_visit(Items::of(&items), &|_, _| (), Some(&visit)) };
+    assert_eq!(visited.into_inner(), [10..20, 70..80]);
+    assert_eq!(reserve.take(1).unwrap().next(), Some(10));
 }
 
 #[test]

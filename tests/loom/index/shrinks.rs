@@ -367,6 +367,23 @@ fn slots_are_reused_during_a_shrink() {
     });
 }
 
+/// The roster has a slot that was never handed out. Either a request adds it, or the shrinker parks it.
+#[test]
+fn a_roster_grows_during_a_shrink() {
+    explore(1, &["held"], |outcomes| {
+        let world = World::new();
+        let (bob, _others) = with_leases(world.holder_with_slots(3), 2);
+        let take = move |key| bob.acquire(key).wait().unwrap();
+        let take_two = take.clone();
+        let ([first, second], ()) =
+            outcomes.race_two(move || [4, 5].map(take_two), world.shrinker());
+        for (lease, key) in [first, second, take(6)].iter().zip(4..) {
+            assert!(*lease.key() == key && lease.check().is_ok());
+        }
+        outcomes.reach("held");
+    });
+}
+
 /// The last request of a roster may have taken a cell and handed it over. A walk that skips the roster must see that cell.
 #[test]
 fn a_walk_that_skips_a_removed_roster_sees_its_work() {

@@ -10,31 +10,43 @@
 //! 2. That header is 0 already, and nobody reads the value before writing it.
 //! 3. Each CAS on a header expects a free, claimed or shared slot, and only a slot's owner stores to it.
 //!
-//! Notes and plans are never discarded. Their counters tell a stale timer or waker that the slot has been reused, and must
+//! Notes and plans that were written stay. Their counters tell a stale timer or waker that the slot has been reused, and must
 //! not start again at zero.
+//!
+//! An allocator that reuses memory writes the zeros of a new segment, which makes all of it resident. So the shrinker also
+//! discards the slots that were never handed out, and the notes and plans that were never written.
 
 use core::mem::MaybeUninit;
+use core::ops::Range;
 use core::ptr;
 
 use super::{CLAIMED, FREE, Pooled, RUN, Roster, RosterSlot, Segment, Segments, loose_index};
 use crate::mem::discard::simulated::Words;
 use crate::mem::discard::{IS_SIMULATED, IS_SUPPORTED, Items, os_page};
-use crate::sync::atomic::Ordering;
+use crate::sync::atomic::{CasLoop, Ordering};
 use crate::threads::fork::NoFork;
 use crate::threads::sole::Turn;
 
 /// A roster with up to so many slots is left alone, as its segments hardly contain a whole OS page.
 const KEPT_SLOTS: usize = if IS_SIMULATED { 2 } else { 128 };
 
-/// A value in zeroed memory, which becomes resident with the first write to its OS page.
-pub(crate) trait LazilyResident {
-    /// Returns whether the value shows a write. This is only a hint.
+/// The notes or the plan of a slot. They are in zeroed memory, which need not be resident until it is written.
+///
+/// # Safety
+///
+/// The value consists of atomics, and only a thread that owns or refers to its slot can change a zero. If the slot is
+/// parked and `was_written` returns `false`, all of them are zero.
+pub(crate) unsafe trait LazilyResident {
+    /// Returns whether the value shows a write. For a slot in use, this is only a hint.
     fn was_written(&self) -> bool;
+
+    /// Names the words for a simulated discard.
+    fn name_words<'a>(&'a self, words: &mut Words<'a>);
 }
 
 // ---- giving memory back -----------------------------------------------------------------------------
 
-impl<T: Pooled> Roster<T> {
+impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident>> Roster<T> {
     /// Parks the free slots, and discards their memory. The turn is that of this roster's leases.
     pub(in crate::leases::state) fn shrink(&self, _: &Turn<'_>) {
         let len = self.len();
@@ -64,12 +76,12 @@ impl<T: Pooled> Roster<T> {
             // 2. Park the loose slots whose hint was overwritten. Each would keep an OS page.
             self.park_lost_slots(segment, segments);
 
-            // 3. Discard the OS pages that have only parked slots.
-            let items = Items::of(&segment.slots);
-            // SAFETY: the caller is the only shrinker, and the head of this file shows the conditions.
-            unsafe {
-                segment.reserve.discard(items, &|at, words| segment.slots[at].name_words(words));
-            }
+            // 3. Park the slots that were never handed out.
+            self.park_unused_slots(segment);
+
+            // 4. Discard the OS pages that have only parked slots, or only unwritten notes or plans of such slots.
+            // SAFETY: the caller is the only shrinker.
+            unsafe { segment.discard() };
         });
     }
 
@@ -115,10 +127,65 @@ impl<T: Pooled> Roster<T> {
             }
         }
     }
+
+    fn park_unused_slots(&self, segment: &Segment<T>) {
+        // A segment without parked slots is still filling up. The use of a parked one also came after the fence in `grow`,
+        // which thus precedes each request that takes these slots.
+        if !segment.reserve.may_have_items() {
+            return;
+        }
+        // The segment's indices are `size..2 * size`.
+        let size = segment.slots.len();
+        let end_of_run = |first: u64| (first + RUN as u64).min(2 * size as u64);
+        let claim_run = |first| (first < 2 * size as u64).then(|| end_of_run(first));
+        loop {
+            let _no_fork = NoFork::begin();
+            // Relaxed, both: as in `grow`, any read-modify-write gives each caller its own indices.
+            let claimed = self.len.cas_loop(Ordering::Relaxed, Ordering::Relaxed, claim_run);
+            let Ok(first) = claimed else { return };
+            // These slots are private and do not count as in use, so nothing is written to them.
+            for index in first..end_of_run(first) {
+                segment.reserve.park(index as usize - size, size);
+            }
+        }
+    }
 }
 
-impl<T: Pooled> Segment<T> {
-    /// Returns the number of its slots that a roster of `len` slots has handed out. The others were never written.
+impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident>> Segment<T> {
+    /// Gives back the memory of the parked slots.
+    ///
+    /// # Safety
+    ///
+    /// The caller is the only shrinker.
+    unsafe fn discard(&self) {
+        if !self.reserve.any_pending(&|_| true) {
+            return;
+        }
+        let notes = self.notes.get().map_or(&[][..], |notes| notes);
+        let plans = self.plans.get().map_or(&[][..], |plans| plans);
+        for items in [Items::of(notes), Items::of(plans)] {
+            if items.is_large() {
+                items.forbid_huge_pages();
+            }
+        }
+        // This covers the slots that were discarded before, as the notes and plans may have been allocated since.
+        // SAFETY: the reserve withholds the run.
+        let visit = |run: Range<usize>| unsafe {
+            discard_unwritten(notes, run.clone());
+            discard_unwritten(plans, run);
+        };
+        let has_any = !notes.is_empty() || !plans.is_empty();
+        // SAFETY: by the contract, and the head of this file shows the conditions.
+        unsafe {
+            self.reserve.discard_and_visit(
+                Items::of(&self.slots),
+                &|at, words| self.slots[at].name_words(words),
+                has_any.then_some(&visit),
+            );
+        }
+    }
+
+    /// Returns the number of its slots that a roster of `len` slots has handed out or parked. The others were never written.
     fn touched(&self, len: usize) -> usize {
         len.saturating_sub(self.slots.len()).min(self.slots.len())
     }
@@ -136,6 +203,23 @@ impl<T: Pooled> Segment<T> {
         // Relaxed: it only steers threads between lanes.
         segments.has_room.store(true, Ordering::Relaxed);
         self.reserve.park(offset, self.slots.len());
+    }
+}
+
+/// Gives back the OS pages that have only unwritten values of a run of slots. `values` is empty if it is not allocated.
+///
+/// # Safety
+///
+/// The slots are parked, and no thread can take them until this returns.
+unsafe fn discard_unwritten<V: LazilyResident>(values: &[V], run: Range<usize>) {
+    let Some(of_run) = values.get(run.clone()) else { return };
+    let items = Items::of(values);
+    let mut start = run.start;
+    for unwritten in of_run.split(V::was_written) {
+        let end = start + unwritten.len();
+        // SAFETY: they are atomics that are zero already, and by the contract no thread can change that.
+        unsafe { items.discard(start..end, &|at, words| values[at].name_words(words)) };
+        start = end + 1;
     }
 }
 

@@ -7,7 +7,7 @@ use crate::leases::state::roster::{Pooled, Roster};
 use crate::sync::atomic::{Ordering, fence};
 use crate::threads::sole::Turn;
 
-impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
+impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident> + Send + Sync + 'static> Rosters<T> {
     /// Makes the caller the only shrinker. Returns `None` if another one stalls.
     pub(in crate::leases::state) fn wait_for_turn(&self) -> Option<Turn<'_>> {
         self.shrinker.wait_for_turn()
@@ -55,9 +55,7 @@ impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
             visit(unsafe { roster.cast::<Roster<T>>().as_ref() });
         });
     }
-}
 
-impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident> + Send + Sync + 'static> Rosters<T> {
     /// Returns about how much memory the rosters and the directory keep resident, with `per_roster` bytes for each roster
     /// itself.
     pub(in crate::leases::state) fn bytes(&self, per_roster: usize) -> usize {

@@ -12,6 +12,7 @@ use crate::leases::common::renewal_plan::RenewalPlan;
 use crate::leases::state::holder::{HolderState, Tenure, TenureData};
 use crate::leases::state::roster::shrink::LazilyResident;
 use crate::leases::state::roster::{Pooled, Roster};
+use crate::mem::discard::simulated::Words;
 use crate::sync::Lock;
 use crate::sync::arc_links::OnceArc;
 use crate::sync::atomic::Ordering;
@@ -58,18 +59,33 @@ impl Notes {
     }
 }
 
-impl LazilyResident for Notes {
+// SAFETY: only references to a tenure write its notes. Freeing its slot then raises the generation.
+unsafe impl LazilyResident for Notes {
     #[inline]
     fn was_written(&self) -> bool {
-        // Relaxed: it only enters a metric.
+        // Relaxed: a shrinker has acquired a parked slot, and other callers only compute a metric.
         self.generation() != 0 || self.began.load(Ordering::Relaxed) != 0
+    }
+
+    #[inline]
+    fn name_words<'a>(&'a self, words: &mut Words<'a>) {
+        for count in [&self.began, &self.generation] {
+            // Relaxed: the reserve releases it with the slot.
+            words.other(|| count.store(0, Ordering::Relaxed));
+        }
     }
 }
 
-impl LazilyResident for RenewalPlan {
+// SAFETY: only references to a tenure set a limit. Other threads only lower one.
+unsafe impl LazilyResident for RenewalPlan {
     #[inline]
     fn was_written(&self) -> bool {
-        self.limit() != 0
+        !self.is_zero()
+    }
+
+    #[inline]
+    fn name_words<'a>(&'a self, words: &mut Words<'a>) {
+        self.name_limit(words);
     }
 }
 
