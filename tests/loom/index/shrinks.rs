@@ -238,6 +238,23 @@ fn a_shrinker_stalls_during_a_growth_and_a_grant() {
     });
 }
 
+/// The roster has a slot that was never handed out. Either a request adds it, or the shrinker parks it.
+#[test]
+fn a_shrinker_stalls_while_a_roster_grows() {
+    for_each_stall(|loads| {
+        let world = World::new();
+        let (bob, _others) = with_leases(world.holder_with_slots(3), 2);
+        let take = |key| bob.acquire(key).wait().unwrap();
+        let shrinker = Stepped::start(loads, world.shrinker());
+        let [first, second] = [4, 5].map(take);
+        shrinker.finish();
+        for (lease, key) in [first, second, take(6)].iter().zip(4..) {
+            assert!(*lease.key() == key && lease.check().is_ok());
+        }
+        shrinker.has_stalled
+    });
+}
+
 // ---- races ------------------------------------------------------------------------------------------
 
 fn request_against_a_shrink(term: Duration) {
@@ -363,23 +380,6 @@ fn slots_are_reused_during_a_shrink() {
         let (lease, ()) = outcomes.race_two(reuse, world.shrinker());
         assert!(*lease.key() == 1 && lease.check().is_ok());
         world.assert_held();
-        outcomes.reach("held");
-    });
-}
-
-/// The roster has a slot that was never handed out. Either a request adds it, or the shrinker parks it.
-#[test]
-fn a_roster_grows_during_a_shrink() {
-    explore(1, &["held"], |outcomes| {
-        let world = World::new();
-        let (bob, _others) = with_leases(world.holder_with_slots(3), 2);
-        let take = move |key| bob.acquire(key).wait().unwrap();
-        let take_two = take.clone();
-        let ([first, second], ()) =
-            outcomes.race_two(move || [4, 5].map(take_two), world.shrinker());
-        for (lease, key) in [first, second, take(6)].iter().zip(4..) {
-            assert!(*lease.key() == key && lease.check().is_ok());
-        }
         outcomes.reach("held");
     });
 }
