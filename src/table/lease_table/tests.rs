@@ -415,30 +415,35 @@ fn a_renewal_up_to_the_last_tick_of_a_page_does_not_replace_it() {
     assert_eq!(page().0, first);
 }
 
-#[test]
-fn callers_meet_pressure_while_the_sweeper_is_late_or_the_listener_is_behind() {
-    let clock = ManualClock::new();
-    let table = LeaseTable::<u64>::builder()
-        .clock(clock.clone())
-        .shards(1)
-        .listener(|_| ())
-        .build()
-        .unwrap();
+/// Returns a table with a listener, whose sweeper neither ends a lease nor delivers an event.
+fn with_stuck_sweeper(clock: &ManualClock) -> LeaseTable<u64, DefaultHashBuilder, ManualClock> {
+    let builder = LeaseTable::<u64>::builder().clock(clock.clone()).shards(1);
+    let table = builder.listener(|_| ()).build().unwrap();
     // Without its state, the sweeper does nothing.
     while table.engine.sweep_state.lock().take().is_none() {
         std::thread::yield_now();
     }
+    table
+}
+
+#[test]
+fn callers_meet_pressure_while_the_sweeper_is_late() {
+    let clock = ManualClock::new();
+    let table = with_stuck_sweeper(&clock);
     let term = Duration::from_secs(1);
     let holder = HolderId::mint();
     let insert = |key| _ = table.try_acquire(&key, holder, term).unwrap().into_grant();
     assert!(!meets_pressure(1..200, &insert));
     clock.advance(2 * term);
     assert!(meets_pressure(200..800, &insert));
+}
 
-    // Long enough for the replacements of a tiny build to leave the overdue leases behind.
-    clock.advance(100 * term);
-    let release = |_| drop(table.try_acquire(&0, holder, term).unwrap());
-    (0..100).for_each(release);
-    assert!(!meets_pressure(0..7000, &release));
-    assert!(meets_pressure(0..1300, &release));
+/// No lease is overdue. Otherwise the caller could spend all credits on the late sweeper, and then meet no pressure.
+#[test]
+fn callers_meet_pressure_while_the_listener_is_behind() {
+    let table = with_stuck_sweeper(&ManualClock::new());
+    let holder = HolderId::mint();
+    let release = |_| drop(table.try_acquire(&0, holder, TERM).unwrap());
+    assert!(!meets_pressure(0..8000, &release));
+    assert!(meets_pressure(0..300, &release));
 }
