@@ -84,6 +84,8 @@ struct Bitmap {
 pub(crate) struct Taken {
     base: usize,
     bits: u32,
+    /// Whether the thread has lost a race to another one that took items.
+    pub(crate) has_collided: bool,
 }
 
 impl Iterator for Taken {
@@ -108,7 +110,6 @@ impl DoubleEndedIterator for Taken {
 
 impl Reserve {
     /// Takes up to `most` of the lowest items, and no more than 32. Each of their words may have become zero.
-    #[inline]
     pub(crate) fn take(&self, most: usize) -> Option<Taken> {
         self.0.get()?.take(most)
     }
@@ -126,8 +127,10 @@ impl Reserve {
     #[inline]
     pub(crate) fn any_pending(&self, condition: &dyn Fn(usize) -> bool) -> bool {
         let Some(bitmap) = self.0.get() else { return false };
-        (0..bitmap.groups.len())
-            .any(|at| Taken { base: at * GROUP, bits: bitmap.group(at).pending() }.any(condition))
+        (0..bitmap.groups.len()).any(|at| {
+            let bits = bitmap.group(at).pending();
+            Taken { base: at * GROUP, bits, has_collided: false }.any(condition)
+        })
     }
 
     /// Adds an item that the shrinker owns. The allocation has `len` items.
@@ -231,8 +234,9 @@ impl Bitmap {
         // 2. Take the lowest items of the first group that has any.
         let mut at = start;
         let mut bits = 0;
+        let mut has_collided = false;
         while at < self.groups.len() {
-            bits = self.take_from(at, most);
+            bits = self.take_from(at, most, &mut has_collided);
             if bits != 0 {
                 break;
             }
@@ -246,11 +250,11 @@ impl Bitmap {
             let _ =
                 self.first.compare_exchange(first, raised, Ordering::Relaxed, Ordering::Relaxed);
         }
-        if bits == 0 { None } else { Some(Taken { base: at * GROUP, bits }) }
+        if bits == 0 { None } else { Some(Taken { base: at * GROUP, bits, has_collided }) }
     }
 
     /// Takes up to `most` items of a group, and returns their bits.
-    fn take_from(&self, at: usize, most: usize) -> u32 {
+    fn take_from(&self, at: usize, most: usize, has_collided: &mut bool) -> u32 {
         let mut seen = self.group(at);
         while seen.free != 0 {
             let mut left = seen.free;
@@ -270,7 +274,12 @@ impl Bitmap {
                 Ordering::Relaxed,
             ) {
                 Ok(_) => return bits,
-                Err(found) => seen = Group::unpack(found),
+                Err(found) => {
+                    let found = Group::unpack(found);
+                    // A shrinker changes the word too, but leaves each item inside.
+                    *has_collided |= seen.inside() & !found.inside() != 0;
+                    seen = found;
+                }
             }
         }
         0

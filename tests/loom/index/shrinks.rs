@@ -220,6 +220,44 @@ fn a_vetoed_request_stalls_during_a_shrink() {
     }
 }
 
+/// Stalls a request for a parked slot at each load, while `meanwhile` runs. Returns whether the holder ever got lanes.
+fn splits_while_unparking(meanwhile: fn(&World, &mut Prepared)) -> bool {
+    /// Less than the lanes take, and more than a few slots.
+    const LANE_BYTES: usize = 512;
+    let has_split = Arc::new(atomic::AtomicBool::new(false));
+    let report = has_split.clone();
+    for_each_stall(move |loads| {
+        let world = World::new();
+        let mut prepared = with_leases(world.holder_with_slots(8), 6);
+        world.leases.shrink_to_fit();
+        let before = world.leases.memory_bytes();
+
+        let bob = prepared.0.clone();
+        let request = Stepped::start(loads, move || bob.acquire(1).wait().unwrap());
+        meanwhile(&world, &mut prepared);
+        let lease = request.finish();
+        assert!(*lease.key() == 1 && lease.check().is_ok());
+        assert!(prepared.1.iter().all(|other| *other.key() != 1 && other.check().is_ok()));
+        report.fetch_or(world.leases.memory_bytes() > before + LANE_BYTES, Relaxed);
+        request.has_stalled
+    });
+    has_split.load(Relaxed)
+}
+
+/// Otherwise the threads of later bursts would share one roster, until a chance collision added lanes and their memory.
+#[test]
+fn requests_that_race_for_a_parked_slot_split_their_holder() {
+    assert!(splits_while_unparking(|_, (bob, leases)| leases.push(bob.acquire(9).wait().unwrap())));
+}
+
+#[test]
+fn a_request_that_races_a_shrinker_for_a_reserve_splits_no_holder() {
+    assert!(!splits_while_unparking(|world, (_, leases)| {
+        leases.truncate(4);
+        world.leases.shrink_to_fit();
+    }));
+}
+
 // ---- a shrinker that stalls -------------------------------------------------------------------------
 
 /// Whatever the shrinker has in hand, requests are granted, also after a growth, and stay found.
