@@ -51,6 +51,14 @@ impl<K: Key> Holder<K> {
         &self.state
     }
 
+    /// Returns whether a collision has split the holder, for models.
+    #[cfg(leasehold_loom)]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_lanes(&self) -> bool {
+        self.state.lanes().is_some()
+    }
+
     /// Returns a request for the lease on a key. Await it in a task, or call [`wait`](Acquire::wait) in a thread.
     ///
     /// The request waits until the key is free. To bound the wait, use [`timeout`](Acquire::timeout). A holder has no

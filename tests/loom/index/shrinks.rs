@@ -221,24 +221,24 @@ fn a_vetoed_request_stalls_during_a_shrink() {
 }
 
 /// Stalls a request for a parked slot at each load, while `meanwhile` runs. Returns whether the holder ever got lanes.
-fn splits_while_unparking(meanwhile: fn(&World, &mut Prepared)) -> bool {
-    /// Less than the lanes take, and more than a few slots.
-    const LANE_BYTES: usize = 512;
+fn splits_while_unparking(meanwhile: fn(&World, &Holder<u64>, &mut Vec<Lease<u64>>)) -> bool {
     let has_split = Arc::new(atomic::AtomicBool::new(false));
     let report = has_split.clone();
     for_each_stall(move |loads| {
         let world = World::new();
-        let mut prepared = with_leases(world.holder_with_slots(8), 6);
+        // Slots 4 to 7 share a word of a reserve. Slot 5 becomes loose and is reused, and slots 6 and 7 are parked.
+        let (bob, mut leases) = with_leases(world.holder("bob"), 8);
+        leases.truncate(5);
+        leases.push(bob.acquire(10).wait().unwrap());
         world.leases.shrink_to_fit();
-        let before = world.leases.memory_bytes();
 
-        let bob = prepared.0.clone();
-        let request = Stepped::start(loads, move || bob.acquire(1).wait().unwrap());
-        meanwhile(&world, &mut prepared);
+        let asker = bob.clone();
+        let request = Stepped::start(loads, move || asker.acquire(1).wait().unwrap());
+        meanwhile(&world, &bob, &mut leases);
         let lease = request.finish();
         assert!(*lease.key() == 1 && lease.check().is_ok());
-        assert!(prepared.1.iter().all(|other| *other.key() != 1 && other.check().is_ok()));
-        report.fetch_or(world.leases.memory_bytes() > before + LANE_BYTES, Relaxed);
+        assert!(leases.iter().all(|other| *other.key() != 1 && other.check().is_ok()));
+        report.fetch_or(bob.has_lanes(), Relaxed);
         request.has_stalled
     });
     has_split.load(Relaxed)
@@ -247,13 +247,14 @@ fn splits_while_unparking(meanwhile: fn(&World, &mut Prepared)) -> bool {
 /// Otherwise the threads of later bursts would share one roster, until a chance collision added lanes and their memory.
 #[test]
 fn requests_that_race_for_a_parked_slot_split_their_holder() {
-    assert!(splits_while_unparking(|_, (bob, leases)| leases.push(bob.acquire(9).wait().unwrap())));
+    assert!(splits_while_unparking(|_, bob, leases| leases.push(bob.acquire(11).wait().unwrap())));
 }
 
 #[test]
 fn a_request_that_races_a_shrinker_for_a_reserve_splits_no_holder() {
-    assert!(!splits_while_unparking(|world, (_, leases)| {
-        leases.truncate(4);
+    assert!(!splits_while_unparking(|world, _, leases| {
+        // Slot 3 becomes loose, and slot 4 is parked.
+        leases.drain(3..5);
         world.leases.shrink_to_fit();
     }));
 }
