@@ -276,7 +276,7 @@ pub use leases::{
 pub use lock::{KeyedLock, KeyedRwLock, LockedMap};
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
-pub use mem::discard::simulated::{Zeroing, choose_zeroing};
+pub use mem::os::simulated::{Zeroing, choose_zeroing};
 pub use patterns::flights::{self, Flights};
 pub use patterns::map::{self, LeasedMap};
 pub use patterns::{Value, claims, leadership, reads, registry, runner, shards};

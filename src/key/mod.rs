@@ -15,7 +15,7 @@ use core::hash::Hash;
 use core::mem::MaybeUninit;
 
 use self::sited::Sited;
-use crate::mem::discard::simulated::Words;
+use crate::mem::os::simulated::Words;
 use crate::sync::UnsafeCell;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_arc::Arc;

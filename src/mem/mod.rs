@@ -1,7 +1,7 @@
 //! Memory: prefetching, padding, boxed slices, lazily zeroed pages, and giving memory back.
 
 pub(crate) mod boxed;
-pub(crate) mod discard;
+pub(crate) mod os;
 pub(crate) mod prefetch;
 pub(crate) mod reserve;
 pub(crate) mod spaced;

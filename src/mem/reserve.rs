@@ -20,8 +20,8 @@ mod tests;
 use core::ops::Range;
 
 use crate::mem::boxed::boxed_slice;
-use crate::mem::discard::simulated::NameWords;
-use crate::mem::discard::{HUGE_PAGE, Items, os_page};
+use crate::mem::os::simulated::NameWords;
+use crate::mem::os::{HUGE_PAGE, Items, os_page};
 use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
 use crate::sync::once_box::OnceBox;
 
@@ -153,7 +153,7 @@ impl Reserve {
     ///
     /// # Safety
     ///
-    /// The caller is the shrinker. The conditions of [`discard`](crate::mem::discard) hold for each item in the reserve.
+    /// The caller is the shrinker. The conditions of [`os`](crate::mem::os) hold for each item in the reserve.
     #[inline]
     pub(crate) unsafe fn discard(&self, items: Items, name_words: NameWords<'_, '_>) {
         // SAFETY: by the contract.
@@ -332,7 +332,7 @@ impl Bitmap {
                 |index: usize| (before(index / GROUP).pending() >> (index % GROUP)) & 1 == 1;
             if run.clone().any(is_pending) {
                 // SAFETY: by the contract, and as no thread can take these items.
-                is_done &= unsafe { items.discard(run, name_words) };
+                is_done &= unsafe { items.purge(run, name_words) };
             }
         });
 

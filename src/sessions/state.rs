@@ -22,7 +22,7 @@
 //! borrower. So the sweeper never waits for a closure.
 
 use crate::id::Token;
-use crate::mem::discard::simulated::Words;
+use crate::mem::os::simulated::Words;
 use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
 use crate::sync::locals;
 use crate::table::store::word::{STAMP_BITS, token_parts};

@@ -10,7 +10,7 @@ use core::ptr::NonNull;
 use super::cells::Cells;
 use super::state::CellState;
 use super::waiters::Waiters;
-use crate::mem::discard::simulated::Words;
+use crate::mem::os::simulated::Words;
 use crate::sync::panics::catch;
 use crate::sync::{Lock, UnsafeCell};
 use crate::table::engine::bound::ValueId;

@@ -3,7 +3,7 @@
 //! An event may race with a later call of its task. So each call stores a different limit. The event reads the limit,
 //! checks that its wait has not ended, and lowers the limit by CAS. That fails if the task has asked again.
 
-use crate::mem::discard::simulated::Words;
+use crate::mem::os::simulated::Words;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_atomic;
 

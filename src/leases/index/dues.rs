@@ -10,7 +10,7 @@
 use core::num::NonZeroU64;
 use core::ops::Range;
 
-use crate::mem::discard::{Items, os_page};
+use crate::mem::os::{Items, os_page};
 use crate::mem::prefetch::prefetch;
 use crate::mem::zeroed::zeroed;
 use crate::sync::atomic::{AtomicU64, Ordering, fence};
@@ -288,7 +288,7 @@ impl Dues {
         let items = Items::of(&self.lines);
         // SAFETY: a due is an atomic, and zero is `NEVER`. A scan, or a lease that has just lost its cell, may still write
         // one. But no lease needs a scan of an empty line, so nothing depends on whether that write lasts.
-        unsafe { items.discard(dues_within(lines), &|at, words| words.atomic(&self.lines[at].0)) };
+        unsafe { items.purge(dues_within(lines), &|at, words| words.atomic(&self.lines[at].0)) };
     }
 
     /// Like [`Items::forbid_huge_pages`], if the dues are large.

@@ -3,7 +3,7 @@
 use super::cell::{Cell, Claim, TAKEN, inspect, is_taken, peek, tag_of};
 use super::key_hash::KeyHash;
 use crate::id::Token;
-use crate::mem::discard::simulated::Words;
+use crate::mem::os::simulated::Words;
 use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
 use crate::sync::{IS_MODEL, seq_cst};
 

@@ -4,7 +4,7 @@ use core::ops::Range;
 
 use super::line::Line;
 use crate::mem::boxed::boxed_slice;
-use crate::mem::discard::{Items, os_page};
+use crate::mem::os::{Items, os_page};
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_atomic::{AtomicBool as Hint, Ordering};
 
@@ -71,9 +71,7 @@ impl<'a> OsPages<'a> {
         let items = Items::of(self.lines);
         // SAFETY: a line consists of atomics. An empty one is all zeros but for its marks, and a request that misses a mark
         // only reads more lines. The contract excludes writes.
-        unsafe {
-            items.discard(self.positions(pages), &|at, words| self.lines[at].name_words(words))
-        }
+        unsafe { items.purge(self.positions(pages), &|at, words| self.lines[at].name_words(words)) }
     }
 }
 

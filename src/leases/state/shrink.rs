@@ -73,7 +73,7 @@ mod tests {
     use core::time::Duration;
 
     use crate::leases::Leases;
-    use crate::mem::discard::IS_SUPPORTED;
+    use crate::mem::os::IS_SUPPORTED;
 
     #[test]
     fn later_bursts_reuse_the_parked_slots() {

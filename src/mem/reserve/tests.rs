@@ -2,7 +2,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::mem::discard::IS_SUPPORTED;
+use crate::mem::os::IS_SUPPORTED;
 
 /// Its size divides no OS page.
 type Item = [AtomicU64; 25];

@@ -8,8 +8,8 @@
 use core::ptr::NonNull;
 
 use super::{Cells, Dormant, FIRST_CHUNK, RUN, locate};
-use crate::mem::discard::simulated::Words;
-use crate::mem::discard::{IS_SUPPORTED, Items, os_page};
+use crate::mem::os::simulated::Words;
+use crate::mem::os::{IS_SUPPORTED, Items, os_page};
 use crate::sync::atomic::Ordering;
 use crate::table::engine::bound::ValueId;
 

@@ -18,7 +18,7 @@ use crossbeam_utils::CachePadded;
 use crate::clock::Clock;
 use crate::counters::stripes::Stripes;
 use crate::key::Key;
-use crate::mem::discard::{IS_SIMULATED, IS_SUPPORTED};
+use crate::mem::os::{IS_SIMULATED, IS_SUPPORTED};
 use crate::sync::Mutex;
 use crate::sync::pin::Pinned;
 use crate::sync::std_atomic::{AtomicUsize, Ordering};

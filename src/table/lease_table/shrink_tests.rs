@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::sparse_tests::{Table, builder, hold, pages, use_once};
 use crate::clock::ManualClock;
-use crate::mem::discard::IS_SUPPORTED;
+use crate::mem::os::IS_SUPPORTED;
 use crate::table::store::hash::Hash;
 use crate::table::store::page::{SLOTS, SPARSE_KEYS_MAX};
 use crate::table::store::steps::steps_of;
@@ -53,7 +53,7 @@ fn the_pages_in_use_move_together() {
     let arena = &table.engine().arena.0;
     let used = pages(&table) * arena.page_bytes();
     // Each chunk keeps the OS pages at its ends.
-    let slack = 30 * crate::mem::discard::os_page();
+    let slack = 30 * crate::mem::os::os_page();
     assert!(arena.resident_bytes() < used + used / 3 + slack || !IS_SUPPORTED);
 }
 

@@ -22,7 +22,7 @@
 //! All four are sequentially consistent. So either the visit finds the granted lease, or the grant finds the raised
 //! tick, lowers it, and puts the page on the stack.
 
-use crate::mem::discard::simulated::Words;
+use crate::mem::os::simulated::Words;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::seq_cst;
 

@@ -21,7 +21,7 @@ use core::borrow::Borrow;
 use core::ptr;
 
 use crate::counters::stripes::{Peek, Stripes};
-use crate::mem::discard::simulated::Words;
+use crate::mem::os::simulated::Words;
 use crate::mem::prefetch::prefetch;
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use crate::sync::pin::Pinned;

@@ -11,7 +11,7 @@ use core::borrow::Borrow;
 
 use crate::id::{HolderId, Token};
 use crate::key::KeyCell;
-use crate::mem::discard::simulated::Words;
+use crate::mem::os::simulated::Words;
 use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
 use crate::table::store::cloning::cloning;
 use crate::table::store::word::{self, Cause, State, Word};

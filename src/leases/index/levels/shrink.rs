@@ -26,7 +26,7 @@ use crate::leases::index::line::{Classes, Line};
 use crate::leases::index::os_pages::OsPages;
 use crate::leases::index::survey::FEW_KEYS;
 use crate::leases::index::upkeep::Upkeep;
-use crate::mem::discard::{IS_SUPPORTED, Items};
+use crate::mem::os::{IS_SUPPORTED, Items};
 use crate::sync::hazard::Protected;
 use crate::sync::hazard::domain::Domain;
 use crate::sync::on_drop::OnDrop;

@@ -4,7 +4,7 @@
 //! The reserve discards the OS pages on which all slots are parked. Requests [take them back](Roster::unpark), lowest
 //! first, before the roster grows.
 //!
-//! A parked slot meets the conditions of [`discard`](crate::mem::discard):
+//! A parked slot meets the conditions of [`discard`](crate::mem::os):
 //!
 //! 1. Other threads read only its header, which is atomic.
 //! 2. That header is 0 already, and nobody reads the value before writing it.
@@ -21,8 +21,8 @@ use core::ops::Range;
 use core::ptr;
 
 use super::{CLAIMED, FREE, Pooled, RUN, Roster, RosterSlot, Segment, Segments, loose_index};
-use crate::mem::discard::simulated::Words;
-use crate::mem::discard::{IS_SIMULATED, IS_SUPPORTED, Items, os_page};
+use crate::mem::os::simulated::Words;
+use crate::mem::os::{IS_SIMULATED, IS_SUPPORTED, Items, os_page};
 use crate::sync::atomic::{CasLoop, Ordering};
 use crate::threads::fork::NoFork;
 use crate::threads::sole::Turn;
@@ -218,7 +218,7 @@ unsafe fn discard_unwritten<V: LazilyResident>(values: &[V], run: Range<usize>) 
     for unwritten in of_run.split(V::was_written) {
         let end = start + unwritten.len();
         // SAFETY: they are atomics that are zero already, and by the contract no thread can change that.
-        unsafe { items.discard(start..end, &|at, words| values[at].name_words(words)) };
+        unsafe { items.purge(start..end, &|at, words| values[at].name_words(words)) };
         start = end + 1;
     }
 }

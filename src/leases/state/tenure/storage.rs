@@ -12,7 +12,7 @@ use crate::leases::common::renewal_plan::RenewalPlan;
 use crate::leases::state::holder::{HolderState, Tenure, TenureData};
 use crate::leases::state::roster::shrink::LazilyResident;
 use crate::leases::state::roster::{Pooled, Roster};
-use crate::mem::discard::simulated::Words;
+use crate::mem::os::simulated::Words;
 use crate::sync::Lock;
 use crate::sync::arc_links::OnceArc;
 use crate::sync::atomic::Ordering;

@@ -9,7 +9,7 @@ use core::alloc::Layout;
 use core::ptr::{self, NonNull};
 use std::alloc;
 
-use crate::mem::discard::{HUGE_PAGE as HUGE, Items};
+use crate::mem::os::{HUGE_PAGE as HUGE, Items};
 use crate::mem::reserve::Reserve;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_atomic::AtomicBool;

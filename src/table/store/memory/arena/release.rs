@@ -14,7 +14,7 @@ use core::ptr::NonNull;
 use super::{Arena, Blank, TickWindow};
 use crate::collections::sort::sort_by_rank;
 use crate::counters::stripes::Stripes;
-use crate::mem::discard::HUGE_PAGE;
+use crate::mem::os::HUGE_PAGE;
 use crate::sync::atomic::Ordering;
 use crate::sync::hazard::sticky::Idle;
 use crate::table::store::memory::chunk::Chunk;

@@ -8,7 +8,7 @@
 //! Rust's memory model has no such event. The crate assumes that it acts as releasing stores of zero by the calling
 //! thread, to any subset of the aligned words, in any order, and all before the call returns. The kernel unmaps each OS
 //! page and flushes it from the TLBs of all cores before it returns, and a later access faults in zeros. So each caller
-//! of [`Items::discard`] shows three things:
+//! of [`Items::purge`] shows three things:
 //!
 //! 1. All that other threads read there is atomic.
 //! 2. Any mixture of old words and zeros is inert: no thread acts on it.
@@ -42,7 +42,7 @@ pub(crate) const HUGE_PAGE: usize = 2 << 20;
 /// What [`advise`] tells the OS about some memory.
 #[derive(Clone, Copy)]
 enum Advice {
-    Discard,
+    Purge,
     HugePages,
     NoHugePages,
 }
@@ -63,13 +63,13 @@ pub(crate) fn os_page() -> usize {
 ///
 /// # Safety
 ///
-/// The bytes are whole OS pages of one allocation. For [`Advice::Discard`], the three conditions of this module hold.
+/// The bytes are whole OS pages of one allocation. For [`Advice::Purge`], the three conditions of this module hold.
 #[inline]
 unsafe fn advise(start: *mut u8, bytes: usize, advice: Advice) -> bool {
     #[cfg(any(target_os = "linux", target_os = "android"))]
     if !IS_SIMULATED {
         let advice = match advice {
-            Advice::Discard => libc::MADV_DONTNEED,
+            Advice::Purge => libc::MADV_DONTNEED,
             Advice::HugePages => libc::MADV_HUGEPAGE,
             Advice::NoHugePages => libc::MADV_NOHUGEPAGE,
         };
@@ -87,12 +87,12 @@ pub(crate) struct Items {
     /// It is not zero.
     pub(crate) item_bytes: usize,
     pub(crate) len: usize,
-    /// The unused bytes of the allocation behind the last item. They are discarded with that.
+    /// The unused bytes of the allocation behind the last item. They are purged with that.
     pub(crate) spare_bytes: usize,
 }
 
 impl Items {
-    /// Describes a slice. To be discarded, all its bytes must be in atomics or cells, or be padding.
+    /// Describes a slice. To be purged, all its bytes must be in atomics or cells, or be padding.
     #[inline]
     pub(crate) fn of<T>(slice: &[T]) -> Self {
         let start = NonNull::from(slice).cast();
@@ -118,17 +118,17 @@ impl Items {
     ///
     /// The items are allocated, and the three conditions of this module hold for the run.
     #[inline]
-    pub(crate) unsafe fn discard(self, run: Range<usize>, name_words: NameWords<'_, '_>) -> bool {
+    pub(crate) unsafe fn purge(self, run: Range<usize>, name_words: NameWords<'_, '_>) -> bool {
         if IS_SIMULATED {
             simulated::store_zeros(run, name_words);
             return true;
         }
         let pages = self.os_pages(run, os_page());
         // SAFETY: by the contract.
-        pages.is_empty() || unsafe { self.advise(pages, Advice::Discard) }
+        pages.is_empty() || unsafe { self.advise(pages, Advice::Purge) }
     }
 
-    /// Keeps the kernel from refilling discarded memory to make huge pages of it. Call it before the first discard.
+    /// Keeps the kernel from refilling purged memory to make huge pages of it. Call it before the first purge.
     ///
     /// The advice lasts, and can add two to the about 65,000 mappings that a process may have. So it covers all items,
     /// and is for large allocations: see [`is_large`](Self::is_large).
@@ -191,14 +191,14 @@ mod tests {
         let words = Vec::from_iter((0..100_000).map(|_| AtomicU64::new(1)));
         let items = Items::of(&words);
         // SAFETY: the words are atomics that no other thread has.
-        let is_done = unsafe { items.discard(777..77_777, &|at, named| named.atomic(&words[at])) };
+        let is_done = unsafe { items.purge(777..77_777, &|at, named| named.atomic(&words[at])) };
         assert_eq!(is_done, IS_SUPPORTED);
         let pages = items.os_pages(777..77_777, os_page());
         for (at, word) in words.iter().enumerate() {
             // Relaxed: the test has only one thread.
             let is_zero = word.load(Ordering::Relaxed) == 0;
-            let is_discarded = IS_SUPPORTED && pages.contains(&(8 * at));
-            assert!(is_zero == is_discarded || (IS_SIMULATED && is_discarded), "word {at}");
+            let is_purged = IS_SUPPORTED && pages.contains(&(8 * at));
+            assert!(is_zero == is_purged || (IS_SIMULATED && is_purged), "word {at}");
         }
     }
 }

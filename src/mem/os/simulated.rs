@@ -36,7 +36,7 @@ impl<'a> Words<'a> {
     }
 }
 
-/// Which words of each item a discard zeroes, and in which order.
+/// Which words of each item a purge zeroes, and in which order.
 #[derive(Clone, Copy, Debug)]
 pub struct Zeroing {
     /// Bit `n % 64` selects the word that was named as number `n`.
