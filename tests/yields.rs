@@ -1,4 +1,4 @@
-//! Counts the yields and sleeps of releases and waits.
+//! Counts the yields and sleeps of releases, waits and shrinks.
 //!
 //! This binary replaces the C library's functions for them, so it sees every call, including those of dependencies.
 #![cfg(all(target_os = "linux", target_env = "gnu", target_pointer_width = "64"))]
@@ -7,14 +7,16 @@
 extern crate support;
 
 use std::cell::Cell;
-use std::sync::Barrier;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Barrier};
+use std::task::{Wake, Waker};
 use std::thread;
 use std::time::Duration;
 
 use leasehold::{KeyedLock, KeyedRwLock, LeaseTable, LeasedMap, Leases, LockedMap, Sessions};
 use libc::{c_int, clockid_t, timespec};
+use support::{RECLAIMED, TERM, Task, World};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -252,4 +254,29 @@ fn a_waiter_for_the_value_of_a_session_does_not_yield_before_it_queues() {
     let sessions = Sessions::<u64, u64>::new();
     sessions.try_insert(1, 0, HOUR).unwrap();
     assert_no_yields("session", &behind_a_closure(&|run| sessions.read(&1, |_| run()).unwrap()));
+}
+
+/// The shrink needs the sweeper's state, which the sweep that calls it has.
+#[test]
+fn a_shrink_in_a_sweep_does_not_wait_for_that_sweep() {
+    struct Shrinks(Leases<u64>, AtomicU64);
+
+    impl Wake for Shrinks {
+        fn wake(self: Arc<Self>) {
+            self.0.shrink_to_fit();
+            self.1.fetch_add(1, Relaxed);
+        }
+    }
+
+    let world = World::shared();
+    let burst = Vec::from_iter((1..20_000).map(|key| world.acquire("ann", key)));
+    world.sweep();
+    drop(burst);
+    let _hung = world.acquire("ann", 0);
+    let shrinks = Arc::new(Shrinks(world.leases.clone(), AtomicU64::new(0)));
+    let mut heir = Task::new(world.holder("bob").acquire(0));
+    assert!(heir.poll_with(&Waker::from(shrinks.clone())).is_none());
+
+    assert_eq!(Pauses::of(|| world.jump(RECLAIMED + TERM / 8)).sleeps, 0);
+    assert_eq!(shrinks.1.load(Relaxed), 1);
 }

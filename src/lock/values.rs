@@ -16,7 +16,6 @@ use crate::mem::prefetch::prefetch_for_write;
 use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::{Lock, UnsafeCell};
-use crate::threads::fork::NoFork;
 
 const STRIPES: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 1 } else { 128 };
 /// The capacity that a table keeps when it empties. Each stripe has one, so it is small.
@@ -106,8 +105,7 @@ impl<K, V> Values<K, V> {
     /// Shrinks the tables that are mostly unused. Each keeps room to double, so that no later insertion pays for this call.
     pub(super) fn shrink_to_fit(&self) {
         for stripe in self.stripes.iter() {
-            // A child must not inherit the lock. A stripe that is in use is left to the next call.
-            let _no_fork = NoFork::begin();
+            // A stripe that is in use is left to the next call.
             let Some(mut entries) = stripe.0.try_lock() else { continue };
             let room = (2 * entries.first.len()).max(KEPT / 2);
             entries.first.shrink_to(room);

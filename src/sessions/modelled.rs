@@ -10,6 +10,7 @@ use crate::sync::hazard::modelled::scan_count;
 use crate::sync::lanes::Lanes;
 use crate::sync::thread_number;
 use crate::table::engine::bound::ValueId;
+use crate::threads::wait_budget::WaitBudget;
 
 const LISTS: usize = 2;
 
@@ -133,7 +134,7 @@ impl ValuesModel {
 
     /// Gives the free cells back.
     pub fn shrink(&self) {
-        self.0.shrink(0);
+        self.0.shrink(0, &WaitBudget::new());
     }
 
     /// Returns the number of cells that were ever used.

@@ -3,6 +3,7 @@
 use super::handle::Sessions;
 use super::published::Letter;
 use crate::key::Key;
+use crate::threads::wait_budget::WaitBudget;
 
 impl<K: Key, V: Send + 'static> Sessions<K, V> {
     /// Gives the memory of ended sessions back to the OS, and merges the table's sparse pages. Nothing calls it for you.
@@ -15,7 +16,7 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
     /// there is little to give back. Memory goes back only on Linux and Android. The
     /// [manual](crate::docs::operations#after-a-burst) says what stays.
     ///
-    /// If another thread is shrinking the sessions, this call waits up to two seconds, and otherwise leaves the work to it.
+    /// It waits up to a second in total for another such call and for a sweep, and then leaves the memory to a later call.
     ///
     /// # Panics
     ///
@@ -45,9 +46,10 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
     /// ```
     pub fn shrink_to_fit(&self) {
         let table = &self.0.table;
+        let budget = WaitBudget::new();
         table.end_overdue();
-        table.engine.shrinker().shrink_to_fit();
-        self.0.outbox.values.shrink(self.value_count());
+        table.engine.shrinker().shrink_to_fit(&budget);
+        self.0.outbox.values.shrink(self.value_count(), &budget);
     }
 
     /// Returns how much memory the sessions take, in bytes: the table, the sweeper's schedule, the values, and the

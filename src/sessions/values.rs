@@ -14,6 +14,7 @@ use crate::mem::os::simulated::Words;
 use crate::sync::panics::catch;
 use crate::sync::{Lock, UnsafeCell};
 use crate::table::engine::bound::ValueId;
+use crate::threads::wait_budget::WaitBudget;
 
 /// Larger values are boxed. Only a shrink gives cells back, so this bounds what stays after a peak without one.
 const INLINE_MAX: usize = 72;
@@ -260,13 +261,13 @@ impl<V> Values<V> {
     }
 
     /// Gives the memory of the free cells back to the OS. About `count` cells have a value. It runs no destructor.
-    pub(super) fn shrink<'a>(&'a self, count: u64) {
+    pub(super) fn shrink<'a>(&'a self, count: u64, budget: &WaitBudget) {
         let name_content = |id, words: &mut Words<'a>| {
             // SAFETY: a discard names only dormant cells, and stores its zeros while it withholds them.
             words.other(move || unsafe { self.cell(id).zero_content() });
         };
         // SAFETY: only an owner or a borrower accesses a value, and `free` has taken that of a free cell.
-        unsafe { self.cells.shrink(count, &name_content) };
+        unsafe { self.cells.shrink(count, budget, &name_content) };
     }
 
     /// Returns the heap memory in use, if `count` cells have a value.
@@ -327,7 +328,7 @@ mod tests {
             // SAFETY: the test owns the cell.
             unsafe { values.free(ValueId(id)) };
         }
-        values.shrink(0);
+        values.shrink(0, &WaitBudget::new());
     }
 
     #[test]

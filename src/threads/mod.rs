@@ -7,7 +7,7 @@
 //! | starts on demand | [`crew`] | a supervisor's errands; as [`shared_crews`], the [`log`], [`destructors`] and lock reports |
 //!
 //! [`fork`] gives a child process its own threads, and `span` carries a caller's `tracing` context to another thread.
-//! [`sole`] lets one thread at a time do optional work, also across a fork.
+//! [`sole`] lets one thread at a time do optional work, also across a fork. A [`wait_budget`] limits how long it waits.
 //!
 //! Three threads start outside this module, and belong to one value each: that of a `CoarseClock`, that of a
 //! `PauseMonitor`, and the sweeper of a table with its own `Sweeper` or a listener.
@@ -26,6 +26,7 @@ pub(crate) mod sole;
 #[cfg(feature = "tracing")]
 pub(crate) mod span;
 mod supervisor;
+pub(crate) mod wait_budget;
 
 pub use error::RunError;
 pub(crate) use launch::{ThreadSettings, thread_setters};

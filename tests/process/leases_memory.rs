@@ -162,6 +162,26 @@ fn neither_a_second_call_nor_the_drop_touches_what_was_given_back() {
     assert!(is_emulated() || faults < 300, "{faults} page faults");
 }
 
+/// Now and then a request rechecks the marks of a survivor's line, which stand for 84 upper lines on as many OS pages.
+#[test]
+fn no_later_request_reads_all_purged_pages_above_its_line() {
+    own_process!();
+    let world = World::new();
+    let holder = world.holder("ann");
+    let mut survivors = burst(&holder, BURST);
+    survivors.retain(|lease| lease.key() % 2_000 == 0);
+    world.leases.shrink_to_fit();
+
+    let faults_of = |key| {
+        let before = page_faults();
+        drop(holder.acquire(key).wait().unwrap());
+        page_faults() - before
+    };
+    // The first request faults in its slot and its code.
+    let most = (BURST..BURST + 100_000).map(faults_of).skip(1).max().unwrap();
+    assert!(is_emulated() || most < 20, "{most} page faults");
+}
+
 /// Lets each `madvise` of the calling thread fail, as on locked memory.
 fn reject_advice() {
     let step = |code: u32, jf, k| libc::sock_filter { code: code as u16, jt: 0, jf, k };

@@ -3,7 +3,6 @@
 use super::holder::Holder;
 use super::leases::Leases;
 use crate::key::Key;
-use crate::leases::state::shrink::Expiry;
 
 impl<K: Key> Leases<K> {
     /// Gives the memory that a burst of leases has left behind back to the OS.
@@ -15,7 +14,7 @@ impl<K: Key> Leases<K> {
     ///
     /// Other threads can use the leases meanwhile, and no lease, token or waiter is affected. The call blocks its own
     /// thread, for up to half a second after a million leases, so keep it off an async executor. Concurrent calls
-    /// take turns, and one that has waited for a second leaves the work to the other.
+    /// take turns. A call waits up to a second in total for other threads, and then leaves the rest to a later one.
     ///
     /// Memory goes back on Linux and Android. On every system, requests regain their speed at once if few keys are held.
     /// This memory stays:
@@ -66,7 +65,7 @@ impl<K: Key> Leases<K> {
     /// See [`shrink_to_fit`](Self::shrink_to_fit).
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        self.state().memory_bytes(Expiry::ByScans)
+        self.state().memory_bytes()
     }
 }
 
@@ -78,6 +77,6 @@ impl<K: Key> Holder<K> {
 
     /// Like [`Leases::memory_bytes`], for the holder of a keyed lock.
     pub(crate) fn lock_bytes(&self) -> usize {
-        self.state().leases.memory_bytes(Expiry::Never)
+        self.state().leases.memory_bytes()
     }
 }

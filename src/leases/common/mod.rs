@@ -7,7 +7,6 @@ pub(super) mod error;
 pub(super) mod flags;
 pub(super) mod name;
 pub(super) mod outboxes;
-pub(super) mod patience;
 pub(super) mod recordings;
 pub(super) mod renewal_plan;
 pub(super) mod reply;

@@ -10,7 +10,7 @@
 use core::num::NonZeroU64;
 use core::ops::Range;
 
-use crate::mem::os::{Items, os_page};
+use crate::mem::os::Items;
 use crate::mem::prefetch::prefetch;
 use crate::mem::zeroed::zeroed;
 use crate::sync::atomic::{AtomicU64, Ordering, fence};
@@ -298,16 +298,5 @@ impl Dues {
         if items.is_large() {
             items.forbid_huge_pages();
         }
-    }
-
-    /// Returns how many bytes [`discard`](Self::discard) gives back for some lines.
-    #[inline]
-    pub(super) fn discarded_bytes(&self, lines: Range<usize>) -> usize {
-        Items::of(&self.lines).os_pages(dues_within(lines), os_page()).len()
-    }
-
-    #[inline]
-    pub(super) fn bytes(&self) -> usize {
-        size_of_val(&*self.lines) + size_of_val(&*self.groups)
     }
 }

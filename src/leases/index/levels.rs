@@ -28,7 +28,7 @@ use super::key_hash::{Counted, KeyHash};
 use super::level::{Batch, IS_SMALL, LINES, Level};
 use super::level_word::{LevelWord, Levels};
 use super::line::{Classes, Line, capacity};
-use super::os_pages::Discarded;
+use super::os_pages::{Discarded, OsPages};
 use super::survey::{GRANTS_PER_SAMPLE, Survey, Verdict};
 use super::upkeep::{Upkeep, UpkeepFlag};
 use crate::counters::measures::Measures;
@@ -588,10 +588,18 @@ impl Index {
         // 2. Read all upper lines for this one. The top may have risen since the caller read it.
         let first_line = self.first_line(position);
         let mut gone = first_line.summary().above();
-        for number in 1..=self.levels().top() {
+        let levels = self.levels();
+        for number in 1..=levels.top() {
             let lines = &self.level(number).lines;
+            let discarded = &self.returns.discarded[number - 1];
+            let if_dormant = levels.is_dormant(number).then(|| OsPages::of(lines));
             for step in 0..lines.len() / LINES[0] {
-                let line = &lines[position + step * LINES[0]];
+                let at = position + step * LINES[0];
+                // A discarded line is empty, and reading it would cost a page fault.
+                if if_dormant.is_some_and(|pages| discarded.contains(pages.page_of(at))) {
+                    continue;
+                }
+                let line = &lines[at];
                 prefetch(ptr::from_ref(line).wrapping_add(PREFETCH_AHEAD * LINES[0]));
                 gone.0 &= !line.classes().0;
                 if gone == Classes::NONE {

@@ -240,7 +240,9 @@ impl Line {
 
     /// Returns about how many keys have a cell or a count here.
     pub(super) fn keys(&self) -> usize {
-        let counted = Summary(peek(&self.summary)).counted().0.count_ones();
+        // The classes include those of keys that have left, and the count includes all waiters for a key.
+        let summary = Summary(peek(&self.summary));
+        let counted = summary.counted().0.count_ones().min((summary.0 / Summary::ONE) as u32);
         self.cells().iter().filter(|cell| is_taken(peek(cell))).count() + counted as usize
     }
 }

@@ -41,6 +41,11 @@ impl<'a> OsPages<'a> {
     }
 
     #[inline]
+    pub(super) fn page_of(self, position: usize) -> usize {
+        (self.lead + position) / self.lines_per_page
+    }
+
+    #[inline]
     pub(super) fn lines_on(self, page: usize) -> &'a [Line] {
         &self.lines[self.positions(page..page + 1)]
     }
@@ -75,14 +80,14 @@ impl<'a> OsPages<'a> {
     }
 }
 
-/// A flag for each OS page of a level. Only a shrinker that holds the upkeep flag changes them or relies on them.
+/// A flag for each OS page of a level. Only a thread that holds the upkeep flag changes them or relies on them.
 #[derive(Default)]
 pub(super) struct Discarded(OnceBox<Box<[Hint]>>);
 
 impl Discarded {
     #[inline]
     pub(super) fn contains(&self, page: usize) -> bool {
-        // Relaxed: the upkeep flag orders all shrinkers, and other readers only compute a metric.
+        // Relaxed: the upkeep flag orders all its holders, and other readers only compute a metric.
         self.0.get().is_some_and(|pages| pages[page].load(Ordering::Relaxed))
     }
 

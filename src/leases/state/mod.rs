@@ -22,7 +22,7 @@ pub(super) mod remote_grant;
 pub(super) mod roster;
 mod rosters;
 pub(super) mod seam;
-pub(super) mod shrink;
+mod shrink;
 pub(super) mod tenure;
 pub(super) mod unshared;
 

@@ -57,7 +57,7 @@ pub(crate) struct Rosters<T: Pooled> {
     pub(super) hazards: Domain,
     caches: OnceBox<[CachePadded<Cache<T>>; CACHES]>,
     /// Admits one shrinker at a time, as the reserves of the rosters require.
-    shrinker: SoleFlag,
+    pub(super) shrinker: SoleFlag,
 }
 
 impl<T: Pooled + Send + Sync + 'static> Rosters<T> {

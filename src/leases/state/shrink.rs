@@ -8,49 +8,46 @@ use super::holder::{HolderState, TenureData};
 use super::leases::LeasesState;
 use super::roster::Roster;
 use crate::key::Key;
-
-/// How the leases in an index expire.
-#[derive(Clone, Copy)]
-pub(in crate::leases) enum Expiry {
-    ByScans,
-    /// They are the guards of a keyed lock, so the dues of the index stay untouched.
-    Never,
-}
+use crate::threads::wait_budget::WaitBudget;
 
 impl<K: Key> LeasesState<K> {
+    /// Shrinks all parts. The comments say where their order matters.
     pub(in crate::leases) fn shrink_to_fit(&self) {
-        // Only the table runs code of the user's.
-        if let Some(turn) = self.rosters.wait_for_turn() {
+        let budget = WaitBudget::new();
+        if let Some(turn) = self.rosters.shrinker.wait_for_turn(&budget) {
+            // 1. The rosters. This drops the cached ones, which step 2 then need not walk while it pauses growth.
             self.rosters.shrink(&turn);
+
+            // 2. The index.
             if let Some(index) = &self.index {
-                index.shrink(&self.rosters.hazards, &|patience| {
-                    self.rosters.outwait_claims(patience)
+                index.shrink(&self.rosters.hazards, &budget, &|| {
+                    self.rosters.outwait_claims(&budget)
                 });
             }
-            // A roster that was dropped while a walk protected it would otherwise stay until the next one is dropped.
+
+            // 3. Free the rosters that were dropped while one of those walks protected them.
             self.rosters.hazards.reclaim();
+
+            // 4. The queues and the permits, which depend on no other step.
             if let Some(queues) = self.queues.get() {
-                queues.shrink();
+                queues.shrink(&budget);
             }
             if let Some(permits) = self.permits.get() {
                 permits.backend.shrink();
             }
         }
+
+        // 5. The table has a turn of its own. It comes last, as only it runs the user's code, which may stall or panic.
         if let Some(table) = self.local() {
-            table.shrinker().shrink_to_fit();
+            table.shrinker().shrink_to_fit(&budget);
         }
     }
 
-    pub(in crate::leases) fn memory_bytes(&self, expiry: Expiry) -> usize {
+    pub(in crate::leases) fn memory_bytes(&self) -> usize {
         // Nearly every roster belongs to a holder or a lane.
         let per_roster = arc_bytes::<Roster<TenureData<K>>>() + arc_bytes::<HolderState<K>>();
         let mut bytes = size_of::<Self>() + self.rosters.bytes(per_roster);
-        if let Some(index) = self.index.as_ref().map(|index| index.bytes()) {
-            bytes += match expiry {
-                Expiry::ByScans => index.lines + index.dues,
-                Expiry::Never => index.lines,
-            };
-        }
+        bytes += self.index.as_ref().map_or(0, |index| index.bytes());
         bytes += self.queues.get().map_or(0, |queues| queues.bytes());
         bytes += self.plain.backend.bytes();
         // Remote permits have the backend of the plain leases.
@@ -74,6 +71,18 @@ mod tests {
 
     use crate::leases::Leases;
     use crate::mem::os::IS_SUPPORTED;
+    use crate::threads::wait_budget::NAPS;
+
+    /// A second has room for 4,000 naps.
+    #[test]
+    fn all_waits_of_a_call_share_one_budget() {
+        let table = crate::table::LeaseTable::<u64>::new();
+        let leases = Leases::from(table.clone());
+        let flags = [&leases.state().rosters.shrinker, &table.engine().shrinking];
+        let _stalled_shrinkers = flags.map(|flag| flag.try_take().unwrap());
+        leases.shrink_to_fit();
+        assert!((1..=4_000).contains(&NAPS.get()), "{} naps", NAPS.get());
+    }
 
     #[test]
     fn later_bursts_reuse_the_parked_slots() {

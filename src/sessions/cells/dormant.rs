@@ -12,6 +12,7 @@ use crate::mem::os::simulated::Words;
 use crate::mem::os::{IS_SUPPORTED, Items, os_page};
 use crate::sync::atomic::Ordering;
 use crate::table::engine::bound::ValueId;
+use crate::threads::wait_budget::WaitBudget;
 
 /// A shrink leaves the cells alone unless one in so many is unused, and the unused ones would fill so many OS pages.
 /// Otherwise the bitmaps are likely to take more memory than they give back.
@@ -49,13 +50,14 @@ impl Cells {
     pub(in crate::sessions) unsafe fn shrink<'a>(
         &'a self,
         in_use: u64,
+        budget: &WaitBudget,
         name_content: &dyn Fn(ValueId, &mut Words<'a>),
     ) {
         if !IS_SUPPORTED || !self.is_worth_shrinking(in_use) {
             return;
         }
         let dormant = self.dormant.get_or_init(Dormant::default);
-        let Some(_turn) = dormant.shrinker.wait_for_turn() else { return };
+        let Some(_turn) = dormant.shrinker.wait_for_turn(budget) else { return };
 
         // 1. Move the free cells to the reserves, where inserters find them too. So a stall here withholds one cell.
         for list in 0..self.free.len() {

@@ -36,6 +36,7 @@ use crate::table::store::hash_range::HashRange;
 use crate::table::store::memory::arena::Arena;
 use crate::table::store::memory::arena::release::ChunkMap;
 use crate::threads::sole::SoleFlag;
+use crate::threads::wait_budget::WaitBudget;
 
 /// A merged page has at most `1 << ENTRY_BITS_MAX` entries in its directory. That never shrinks, and each replacement of
 /// the page moves all its entries.
@@ -66,8 +67,8 @@ pub(crate) struct Shrinker<'a, K> {
 /// What a range of hashes has after the merges within it.
 #[derive(Clone, Copy)]
 enum Merged {
-    /// One page, of which a copy would keep so many keys.
-    Page { keys: usize, has_idle_keys: bool },
+    /// One page, of which a copy would keep so many keys, and evict so many idle ones.
+    Page { keys: usize, idle: usize },
     /// Several pages, or a part of one.
     Other,
 }
@@ -104,9 +105,9 @@ impl<K: Key> Shrinker<'_, K> {
         bytes + self.shortcut.bytes() + self.stripes.bytes() + self.admission.bytes()
     }
 
-    /// Takes all steps, unless another thread keeps shrinking the table for about a second.
-    pub(crate) fn shrink_to_fit(&self) {
-        let Some(_turn) = self.shrinking.wait_for_turn() else { return };
+    /// Takes all steps, unless another shrinker outlasts the budget.
+    pub(crate) fn shrink_to_fit(&self, budget: &WaitBudget) {
+        let Some(_turn) = self.shrinking.wait_for_turn(budget) else { return };
         let allocated = self.arena.bytes();
 
         // 1. Merge.
@@ -129,7 +130,7 @@ impl<K: Key> Shrinker<'_, K> {
         }
 
         // 4. Unlist, and trim.
-        self.trim_schedule();
+        self.trim_schedule(budget);
 
         // 5. Discard. The copies may have added a chunk, which is resident as a whole if it is a huge page.
         if is_worthwhile || (IS_SUPPORTED && self.arena.bytes() > allocated) {
@@ -157,8 +158,7 @@ impl<K: Key> Shrinker<'_, K> {
             let ctx = self.ctx(&pinned);
             if range.depth >= depth_min && low + high <= shard.merged_keys_max(&ctx) {
                 let merged = shard.try_merge(range, &ctx);
-                return merged
-                    .map_or(Merged::Other, |keys| Merged::Page { keys, has_idle_keys: false });
+                return merged.map_or(Merged::Other, |keys| Merged::Page { keys, idle: 0 });
             }
         }
         self.evict_idle(low, low_found);
@@ -181,15 +181,17 @@ impl<K: Key> Shrinker<'_, K> {
         if plan.expired > 0 {
             shard.rewrite(page, None, &ctx);
         }
-        Some(Merged::Page {
-            keys: plan.kept(),
-            has_idle_keys: plan.expired == 0 && plan.evicted > 0,
-        })
+        let idle = if plan.expired > 0 { 0 } else { plan.evicted as usize };
+        Some(Merged::Page { keys: plan.kept(), idle })
     }
 
-    /// Evicts the idle keys of a page that is not merged.
+    /// Evicts the idle keys of a page that is not merged, if they are at least half of its keys.
     fn evict_idle(&self, range: HashRange, found: Merged) {
-        let Merged::Page { has_idle_keys: true, .. } = found else { return };
+        let Merged::Page { keys, idle } = found else { return };
+        // The copy frees no page, so it may clone no more keys than it drops.
+        if idle < keys.max(1) {
+            return;
+        }
         // A copy of a preallocated page would free nothing, unless its keys own memory, and would lose its shortcut.
         let is_preallocated = self.shortcut.is_computed() && range.depth == self.initial_depth();
         if is_preallocated && !core::mem::needs_drop::<K>() {

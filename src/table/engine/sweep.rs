@@ -39,6 +39,7 @@ use crate::table::store::hash_range::HashRange;
 use crate::table::store::memory::grant_times;
 use crate::table::store::page::Page;
 use crate::table::store::steps::count_step;
+use crate::threads::wait_budget::NoWait;
 use crate::timers::driver::RETRY;
 
 /// The number of queued reports that a sweep passes to the listener, for each page of its budget.
@@ -102,6 +103,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
     fn sweep_for(&self, caller: Caller, budget: usize) -> Result<Swept, Sweeping> {
         let state = self.sweep_state.lock().take().ok_or(Sweeping)?;
+        let _no_wait = NoWait::begin();
         let mut borrowed = BorrowedState { engine: self, state: Some(state) };
         let state = borrowed.state.as_mut().expect("just put there");
         let swept = self.sweep_with(state, caller, budget.max(1));

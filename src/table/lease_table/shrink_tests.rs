@@ -35,6 +35,17 @@ fn a_call_with_nothing_to_give_back_replaces_no_page() {
 }
 
 #[test]
+#[cfg(not(leasehold_tiny))]
+fn a_few_idle_keys_among_held_ones_cause_no_copies() {
+    let table = builder().build().unwrap();
+    hold(&table, 0..BURST);
+    table.shrink_to_fit();
+    use_once(&table, BURST..BURST + BURST / 10);
+    let replaced = steps_of(|| table.shrink_to_fit());
+    assert!(replaced < pages(&table) / 10, "{replaced} steps for {} pages", pages(&table));
+}
+
+#[test]
 fn a_replacement_moves_at_most_64_entries_afterwards() {
     let table = builder().build().unwrap();
     hold(&table, 0..BURST);

@@ -11,6 +11,7 @@ use crate::table::expiry::swept::{Sweeping, Swept};
 use crate::table::iter::Iter;
 use crate::table::lease_table::LeaseTable;
 use crate::table::store::word::Word;
+use crate::threads::wait_budget::WaitBudget;
 
 impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// Iterates over the valid leases, with clones of their keys.
@@ -117,15 +118,17 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
 
     /// Gives unused memory back to the OS, such as that of a burst of keys. Nothing calls this automatically.
     ///
-    /// It evicts idle resources whose [retention](crate::table::Builder::retention) has passed. With the default retention, it
-    /// also evicts keys that were acquired and released only once. It then merges sparse pages. Their memory goes back on
-    /// Linux and Android. On other systems the table keeps it for later bursts. The pages of its
-    /// [`capacity`](crate::table::Builder::capacity) always stay.
+    /// It merges sparse pages, whose memory goes back on Linux and Android. On other systems the table keeps it for later
+    /// bursts. The pages of its [`capacity`](crate::table::Builder::capacity) always stay.
+    ///
+    /// It also evicts idle resources: those whose [retention](crate::table::Builder::retention) has passed, and with the
+    /// default retention those that were acquired and released only once. It leaves them in a page that stays and has more
+    /// keys to keep than to evict. A large table leaves them in the pages of its capacity too, unless the keys have a destructor.
     ///
     /// Leases, tokens, waiters and events are not affected, and other threads can use the table meanwhile. The call can take
     /// half a second after a million keys, so keep it off an async executor. With nothing to give back, it only scans the pages.
-    /// If another call is shrinking the table, this one waits up to a second for its turn, and otherwise does nothing.
-    /// It also waits about half a second for a sweep, such as one in a slow listener, and then leaves the memory to a later call.
+    /// It waits up to a second in total for another such call and for a sweep, and then leaves the memory to a later call.
+    /// A call from within a sweep, as by a listener or a waker, does not wait.
     ///
     /// # Panics
     ///
@@ -148,7 +151,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn shrink_to_fit(&self) {
-        self.engine.shrinker().shrink_to_fit();
+        self.engine.shrinker().shrink_to_fit(&WaitBudget::new());
     }
 
     /// Returns the table's metrics.

@@ -19,7 +19,6 @@ use core::ops::ControlFlow;
 use core::ptr::NonNull;
 
 use super::Index;
-use crate::leases::common::patience::Patience;
 use crate::leases::index::level::LINES;
 use crate::leases::index::level_word::Levels;
 use crate::leases::index::line::{Classes, Line};
@@ -30,9 +29,10 @@ use crate::mem::os::{IS_SUPPORTED, Items};
 use crate::sync::hazard::Protected;
 use crate::sync::hazard::domain::Domain;
 use crate::sync::on_drop::OnDrop;
+use crate::threads::wait_budget::WaitBudget;
 
-/// Waits until each roster slot was seen unclaimed once. Returns `None` if a claim outlasts the patience.
-type OutwaitClaims<'a> = &'a dyn Fn(&mut Patience) -> Option<()>;
+/// Waits until each roster slot was seen unclaimed once. Returns `None` if a claim outlasts the wait.
+type OutwaitClaims<'a> = &'a dyn Fn() -> Option<()>;
 
 /// Returns the numbers of the upper levels on which no request may take a cell.
 #[inline]
@@ -44,13 +44,19 @@ impl Index {
     /// Returns to the first level if few keys are held, and discards the empty OS pages of the inactive levels.
     /// `hazards` are those that requests pass to [`count`](Self::count).
     #[inline]
-    pub(crate) fn shrink(&self, hazards: &Domain, outwait_claims: OutwaitClaims<'_>) {
+    pub(crate) fn shrink(
+        &self,
+        hazards: &Domain,
+        budget: &WaitBudget,
+        outwait_claims: OutwaitClaims<'_>,
+    ) {
         if self.levels().top() == 0 {
             return;
         }
         // The flag keeps out returns and rechecks. A request holds it only for a moment.
-        let mut patience = Patience::new();
-        let Some(upkeep) = patience.wait_for(|| self.returns.flag.try_take()) else { return };
+        let Some(upkeep) = budget.wait_for_requests(|| self.returns.flag.try_take()) else {
+            return;
+        };
 
         if self.active() > 0 && self.has_few_keys() {
             self.return_to_first(&upkeep);
@@ -68,7 +74,7 @@ impl Index {
         let levels = self.levels();
 
         // 2. Let the requests pass that have confirmed another level. If one stalls, its line is unknown, so all must stay.
-        if outwait_claims(&mut patience).is_none() {
+        if outwait_claims().is_none() {
             return;
         }
         let protected = hazards.scan();
@@ -196,31 +202,18 @@ impl Index {
 
 // ---- measuring --------------------------------------------------------------------------------------
 
-/// About how much memory the parts of an index keep resident.
-pub(crate) struct IndexBytes {
-    pub(crate) lines: usize,
-    /// This holds only if the leases ask for scans.
-    pub(crate) dues: usize,
-}
-
 impl Index {
-    /// Measures the index. Hashes are uniform, so a level that has been active counts in full.
+    /// Returns about how much memory the lines keep resident. Hashes are uniform, so a level that has been active counts in
+    /// full. The dues are left out: they add a sixteenth at most.
     #[inline]
-    pub(crate) fn bytes(&self) -> IndexBytes {
+    pub(crate) fn bytes(&self) -> usize {
         let levels = self.levels();
-        let mut bytes =
-            IndexBytes { lines: size_of_val(&*self.first.lines), dues: self.first.dues.bytes() };
+        let mut bytes = size_of_val(&*self.first.lines);
         for number in 1..=levels.top() {
-            let level = self.level(number);
-            bytes.lines += size_of_val(&*level.lines);
-            bytes.dues += level.dues.bytes();
-
             let pages = self.os_pages(number);
-            pages.for_each_run(&|page| self.is_discarded(levels, number, page), &mut |run| {
-                let positions = pages.positions(run);
-                bytes.lines -= positions.len() * size_of::<Line>();
-                bytes.dues -= level.dues.discarded_bytes(positions);
-            });
+            for page in (0..pages.len()).filter(|page| !self.is_discarded(levels, number, *page)) {
+                bytes += size_of_val(pages.lines_on(page));
+            }
         }
         bytes
     }
@@ -246,19 +239,38 @@ mod tests {
         assert_eq!(index.active(), 1);
     }
 
+    /// Most of the burst uses the table, and a line keeps the classes of all such keys while it counts one.
+    #[test]
+    #[cfg(not(leasehold_tiny))]
+    fn the_survivors_of_a_burst_in_a_pause_count_once_each() {
+        let leases = Leases::<u64>::default();
+        let holder = leases.holder("ann", core::time::Duration::from_secs(3_600));
+        let index = leases.state().index();
+        let upkeep = index.returns.flag.try_take().unwrap();
+        index.levels.pause_growth(&upkeep);
+        let mut burst = Vec::from_iter((0..40_000).map(|key| holder.acquire(key).wait().unwrap()));
+        drop(upkeep);
+        index.grow_after(0);
+
+        burst.retain(|lease| lease.key() % 40 == 0);
+        assert!(index.first.lines.iter().map(super::Line::keys).sum::<usize>() <= burst.len());
+        leases.shrink_to_fit();
+        assert_eq!(index.active(), 0);
+    }
+
     #[test]
     #[cfg(target_os = "linux")]
     fn a_stalled_claim_leaves_the_lines_to_the_next_call() {
         let leases = Leases::<u64>::default();
         let index = leases.state().index();
         index.grow_after(0);
-        let grown = index.bytes().lines;
-        index.shrink(&Domain::new(), &|_| None);
-        assert_eq!(index.bytes().lines, grown);
+        let grown = index.bytes();
+        index.shrink(&Domain::new(), &super::WaitBudget::new(), &|| None);
+        assert_eq!(index.bytes(), grown);
 
         index.grow_after(0);
         assert_eq!(index.active(), 1, "the pause of growth has ended");
         leases.shrink_to_fit();
-        assert!(index.bytes().lines < grown);
+        assert!(index.bytes() < grown);
     }
 }

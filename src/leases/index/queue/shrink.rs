@@ -3,20 +3,16 @@
 //! A stripe frees all entries with its last waiter. So this matters only for one whose queues never empty.
 
 use super::{KEPT_WAITERS, NO_WAITER, Queues, Stage, Waiters, to_u32};
-use crate::leases::common::patience::Patience;
-use crate::threads::fork::NoFork;
+use crate::threads::wait_budget::WaitBudget;
 
 impl Queues {
     /// Frees the unused entries behind the last waiter of each stripe. Skips a stripe that stays locked.
     #[inline]
-    pub(crate) fn shrink(&self) {
-        let mut patience = Patience::new();
+    pub(crate) fn shrink(&self, budget: &WaitBudget) {
         for stripe in self.0.iter() {
-            patience.wait_for(|| {
-                // A child must not inherit the lock.
-                let _no_fork = NoFork::begin();
-                stripe.try_lock().map(|mut stripe| stripe.waiters.free_tail())
-            });
+            if let Some(mut stripe) = budget.wait_for_requests(|| stripe.try_lock()) {
+                stripe.waiters.free_tail();
+            }
         }
     }
 

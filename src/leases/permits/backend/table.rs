@@ -15,7 +15,6 @@ use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::weak_waker;
 use crate::sync::{Lock, panics};
 use crate::table::engine::permit_host::PermitHost;
-use crate::threads::fork::NoFork;
 use crate::timers::Timebase;
 
 pub(super) const SHARDS: u16 = if cfg!(any(leasehold_loom, leasehold_shuttle)) {
@@ -101,8 +100,6 @@ impl<K: Key> PermitTable<K> {
     /// Frees what each shard keeps for later requests. Skips those that are in use, which would soon need it again.
     pub(super) fn shrink_shards(&self) {
         for shard in &self.shards {
-            // A child must not inherit the lock.
-            let _no_fork = NoFork::begin();
             if let Some(mut shard) = shard.try_lock() {
                 shard.shrink();
             }

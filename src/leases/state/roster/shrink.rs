@@ -25,7 +25,7 @@ use crate::mem::os::simulated::Words;
 use crate::mem::os::{IS_SIMULATED, IS_SUPPORTED, Items, os_page};
 use crate::sync::atomic::{CasLoop, Ordering};
 use crate::threads::fork::NoFork;
-use crate::threads::sole::Turn;
+use crate::threads::sole::Sole;
 
 /// A roster with up to so many slots is left alone, as its segments hardly contain a whole OS page.
 const KEPT_SLOTS: usize = if IS_SIMULATED { 2 } else { 128 };
@@ -48,7 +48,7 @@ pub(crate) unsafe trait LazilyResident {
 
 impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident>> Roster<T> {
     /// Parks the free slots, and discards their memory. The turn is that of this roster's leases.
-    pub(in crate::leases::state) fn shrink(&self, _: &Turn<'_>) {
+    pub(in crate::leases::state) fn shrink(&self, _turn: &Sole<'_>) {
         let len = self.len();
         let Some(segments) = self.segments.get().filter(|_| IS_SUPPORTED && len > KEPT_SLOTS)
         else {

@@ -1,20 +1,15 @@
 //! The walks of a shrinker, and of the memory gauge, over all rosters.
 
 use super::{CACHED_MAX, Rosters};
-use crate::leases::common::patience::Patience;
 use crate::leases::state::roster::shrink::LazilyResident;
 use crate::leases::state::roster::{Pooled, Roster};
 use crate::sync::atomic::{Ordering, fence};
-use crate::threads::sole::Turn;
+use crate::threads::sole::Sole;
+use crate::threads::wait_budget::WaitBudget;
 
 impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident> + Send + Sync + 'static> Rosters<T> {
-    /// Makes the caller the only shrinker. Returns `None` if another one stalls.
-    pub(in crate::leases::state) fn wait_for_turn(&self) -> Option<Turn<'_>> {
-        self.shrinker.wait_for_turn()
-    }
-
     /// Gives back the memory of the free slots, and frees the rosters that a burst of holders has left in the caches.
-    pub(in crate::leases::state) fn shrink(&self, turn: &Turn<'_>) {
+    pub(in crate::leases::state) fn shrink(&self, turn: &Sole<'_>) {
         self.for_each(&mut |roster| roster.shrink(turn));
 
         // Cached rosters lie all over the burst's heap, so each can keep an OS page. A cache that is not full is in use.
@@ -27,14 +22,14 @@ impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident> + Send + Sync + 'sta
         }
     }
 
-    /// Waits until each slot of each roster was seen unclaimed once. Returns `None` if a claim outlasts the patience.
+    /// Waits until each slot of each roster was seen unclaimed once. Returns `None` if a claim outlasts the wait.
     ///
     /// Afterwards the caller sees what each request did under its claim, or that request sees what the caller did before.
-    pub(in crate::leases::state) fn outwait_claims(&self, patience: &mut Patience) -> Option<()> {
+    pub(in crate::leases::state) fn outwait_claims(&self, budget: &WaitBudget) -> Option<()> {
         // Each pass keeps the claims that all passes have found. So preempted requests are awaited together, and later
         // ones not at all.
         let mut awaited: Option<Vec<usize>> = None;
-        patience.wait_for(|| {
+        budget.wait_for_requests(|| {
             let mut left = Vec::new();
             self.for_each(&mut |roster| {
                 roster.for_each_claim(&mut |slot| {

@@ -4,6 +4,7 @@ use super::Shrinker;
 use crate::key::Key;
 use crate::table::store::hash_range::HashRange;
 use crate::table::store::memory::arena::release::ChunkMap;
+use crate::threads::wait_budget::WaitBudget;
 
 impl<K: Key> Shrinker<'_, K> {
     /// Tries to merge the halves of a range, and returns whether it did.
@@ -18,8 +19,9 @@ impl<K: Key> Shrinker<'_, K> {
     }
 
     pub(crate) fn discard(&self) {
-        let Some(_turn) = self.shrinking.wait_for_turn() else { return };
-        self.trim_schedule();
+        let budget = WaitBudget::new();
+        let Some(_turn) = self.shrinking.wait_for_turn(&budget) else { return };
+        self.trim_schedule(&budget);
         // SAFETY: this thread has the turn.
         unsafe { self.arena.discard() };
     }

@@ -3,23 +3,18 @@
 //! Both borrow the sweeper's state, as a sweep does. Meanwhile no code of the user runs, not even the clock, and the
 //! process does not fork. So nothing can keep the state from coming back.
 
-use core::time::Duration;
-
 use super::Shrinker;
 use crate::key::Key;
+use crate::sync::Mutex;
 use crate::sync::std_atomic::Ordering;
-use crate::sync::{IS_MODEL, Mutex};
 use crate::table::expiry::schedule::Schedule;
 use crate::table::expiry::sweep_state::SweepState;
 use crate::table::store::hash_range::HashRange;
 use crate::threads::fork::NoFork;
+use crate::threads::wait_budget::WaitBudget;
 
 /// The state goes back after so many pages of the stack.
 const BATCH: usize = 2_048;
-
-/// A shrinker waits for sweeps so often, for a [`PAUSE`] each. It then leaves the rest to a later call.
-const PAUSES_MAX: u32 = 2_000;
-const PAUSE: Duration = Duration::from_micros(200);
 
 /// Puts the sweeper's state back when it is dropped.
 struct Lent<'a, K> {
@@ -37,17 +32,15 @@ impl<K> Drop for Lent<'_, K> {
 
 impl<K: Key> Shrinker<'_, K> {
     /// Takes the parked pages off the stack of due pages, and frees the schedules of ranges that have no page any more.
-    pub(super) fn trim_schedule(&self) {
-        // A listener is called by the sweep that it would wait for.
-        let mut pauses = if IS_MODEL || self.events.is_calling() { 0 } else { PAUSES_MAX };
+    pub(super) fn trim_schedule(&self, budget: &WaitBudget) {
         if self.arena.has_listed_page() {
-            self.unlist(&mut pauses);
+            self.unlist(budget);
         }
         // Relaxed: a hint.
         if self.schedule_bytes.load(Ordering::Relaxed) > Schedule::bytes_max(self.pages_in_use()) {
             // It is freed after the state has gone back.
             let mut old = None;
-            self.with_state(&mut pauses, &mut |state| {
+            self.with_state(budget, &mut |state| {
                 let Some(schedules) = &mut state.schedules else { return };
                 let compacted = schedules.compacted(&|range| self.needs_schedule(range));
                 // Relaxed: as above.
@@ -58,14 +51,14 @@ impl<K: Key> Shrinker<'_, K> {
     }
 
     /// Takes each page off the stack that is listed now, and puts it back if anything is due in it.
-    fn unlist(&self, pauses: &mut u32) {
+    fn unlist(&self, budget: &WaitBudget) {
         let due_pages = &self.shards[0].due_pages;
         let now = self.clock.now();
         let mut has_taken_stack = false;
         let mut is_done = false;
         while !is_done {
             // The pages that wait for their turn stay in the state, where a sweep finds them.
-            let has_run = self.with_state(pauses, &mut |state| {
+            let has_run = self.with_state(budget, &mut |state| {
                 if state.unscheduled.is_empty() && !has_taken_stack {
                     state.unscheduled = due_pages.take();
                     has_taken_stack = true;
@@ -96,21 +89,13 @@ impl<K: Key> Shrinker<'_, K> {
             && directory.page(range.halves().1.prefix, &pinned).insertion().is_frozen()
     }
 
-    /// Lends the sweeper's state to `work`. Returns `false` if sweeps kept it for all `pauses` that were left.
-    fn with_state(&self, pauses: &mut u32, work: &mut dyn FnMut(&mut SweepState<K>)) -> bool {
-        loop {
-            let no_fork = NoFork::begin();
+    /// Lends the sweeper's state to `work`. Returns `false` if sweeps kept it until the budget ran out.
+    fn with_state(&self, budget: &WaitBudget, work: &mut dyn FnMut(&mut SweepState<K>)) -> bool {
+        let lend = || {
+            let _no_fork = NoFork::begin();
             let mut lent = Lent { state: self.sweep_state.lock().take(), home: self.sweep_state };
-            if let Some(state) = &mut lent.state {
-                work(state);
-                return true;
-            }
-            drop(no_fork);
-            if *pauses == 0 {
-                return false;
-            }
-            *pauses -= 1;
-            std::thread::sleep(PAUSE);
-        }
+            lent.state.as_deref_mut().map(&mut *work)
+        };
+        budget.wait_for(lend).is_some()
     }
 }
