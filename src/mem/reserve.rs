@@ -84,8 +84,6 @@ struct Bitmap {
 pub(crate) struct Taken {
     base: usize,
     bits: u32,
-    /// Whether the thread has lost a race to another one that took items.
-    pub(crate) has_collided: bool,
 }
 
 impl Iterator for Taken {
@@ -110,8 +108,10 @@ impl DoubleEndedIterator for Taken {
 
 impl Reserve {
     /// Takes up to `most` of the lowest items, and no more than 32. Each of their words may have become zero.
-    pub(crate) fn take(&self, most: usize) -> Option<Taken> {
-        self.0.get()?.take(most)
+    ///
+    /// Calls `collided` whenever another thread wins a race.
+    pub(crate) fn take(&self, most: usize, collided: &dyn Fn()) -> Option<Taken> {
+        self.0.get()?.take(most, collided)
     }
 
     /// Returns `false` if [`take`](Self::take) would find nothing.
@@ -129,7 +129,7 @@ impl Reserve {
         let Some(bitmap) = self.0.get() else { return false };
         (0..bitmap.groups.len()).any(|at| {
             let bits = bitmap.group(at).pending();
-            Taken { base: at * GROUP, bits, has_collided: false }.any(condition)
+            Taken { base: at * GROUP, bits }.any(condition)
         })
     }
 
@@ -225,7 +225,7 @@ impl Bitmap {
         Group::unpack(self.groups[at].load(Ordering::Relaxed))
     }
 
-    fn take(&self, most: usize) -> Option<Taken> {
+    fn take(&self, most: usize, collided: &dyn Fn()) -> Option<Taken> {
         debug_assert!(most > 0);
         // 1. Find out where to begin. Acquire: pairs with `lower_first`, so that the search sees what it announced.
         let first = self.first.load(Ordering::Acquire);
@@ -234,9 +234,8 @@ impl Bitmap {
         // 2. Take the lowest items of the first group that has any.
         let mut at = start;
         let mut bits = 0;
-        let mut has_collided = false;
         while at < self.groups.len() {
-            bits = self.take_from(at, most, &mut has_collided);
+            bits = self.take_from(at, most, collided);
             if bits != 0 {
                 break;
             }
@@ -250,11 +249,11 @@ impl Bitmap {
             let _ =
                 self.first.compare_exchange(first, raised, Ordering::Relaxed, Ordering::Relaxed);
         }
-        if bits == 0 { None } else { Some(Taken { base: at * GROUP, bits, has_collided }) }
+        if bits == 0 { None } else { Some(Taken { base: at * GROUP, bits }) }
     }
 
     /// Takes up to `most` items of a group, and returns their bits.
-    fn take_from(&self, at: usize, most: usize, has_collided: &mut bool) -> u32 {
+    fn take_from(&self, at: usize, most: usize, collided: &dyn Fn()) -> u32 {
         let mut seen = self.group(at);
         while seen.free != 0 {
             let mut left = seen.free;
@@ -274,13 +273,9 @@ impl Bitmap {
                 Ordering::Relaxed,
             ) {
                 Ok(_) => return bits,
-                Err(found) => {
-                    let found = Group::unpack(found);
-                    // A shrinker changes the word too, but leaves each item inside.
-                    *has_collided |= seen.inside() & !found.inside() != 0;
-                    seen = found;
-                }
+                Err(found) => seen = Group::unpack(found),
             }
+            collided();
         }
         0
     }

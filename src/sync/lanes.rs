@@ -58,12 +58,6 @@ impl Lanes {
         }
     }
 
-    /// Moves the calling thread to a lane.
-    #[cold]
-    pub(crate) fn move_to(self, lane: usize) {
-        self.choose(lane);
-    }
-
     fn choose(self, lane: usize) -> usize {
         CHOSEN.with(|chosen| chosen[self as usize].set(lane));
         lane

@@ -3,7 +3,7 @@
 //! | data | one for each | files |
 //! |---|---|---|
 //! | [`LeasesState`] | `Leases` and its clones | `leases`, `anchor`, `rosters`, `directory`, `shrink` |
-//! | [`HolderState`] | `Holder` and its clones, or lane of a contended one | `holder`, `roster`, `census` |
+//! | [`HolderState`] | `Holder` and its clones, or lane of a contended one | `holder`, `roster` |
 //! | [`Tenure`] | request, and the lease that it is granted | declared in `holder`; its methods are in `tenure/` |
 //! | [`Grant`](grant::Grant) | granted lease, as its backend keeps it | `grant`, `remote_grant`, `unshared`, `loss_alarm` |
 //! | [`Occupant`](occupant::Occupant) | reference to a tenure that was found through a cell of the index | `occupant` |
@@ -11,7 +11,6 @@
 //! A tenure keeps its holder alive, and a holder its leases. In the other direction, each can list those below it.
 
 mod anchor;
-mod census;
 pub(super) mod directory;
 pub(super) mod grant;
 pub(super) mod holder;

@@ -39,13 +39,13 @@ fn a_visit_meets_old_and_new_items_while_none_can_be_taken() {
 
     let visited = RefCell::new(Vec::new());
     let visit = |run| {
-        assert!(reserve.take(1).is_none());
+        assert!(reserve.take(1, &|| ()).is_none());
         visited.borrow_mut().push(run);
     };
     // SAFETY: the items are atomics that no other thread has.
     unsafe { reserve.discard_and_visit(Items::of(&items), &|_, _| (), Some(&visit)) };
     assert_eq!(visited.into_inner(), [10..20, 70..80]);
-    assert_eq!(reserve.take(1).unwrap().next(), Some(10));
+    assert_eq!(reserve.take(1, &|| ()).unwrap().next(), Some(10));
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn a_reserve_agrees_with_a_set() {
             discard(&reserve, &items);
             assert_eq!(reserve.discarded_bytes(Items::of(&items)), discardable(&parked, &items));
             for _ in 0..random.usize(..60) {
-                for index in reserve.take(random.usize(1..40)).into_iter().flatten() {
+                for index in reserve.take(random.usize(1..40), &|| ()).into_iter().flatten() {
                     assert_eq!(Some(index), parked.pop_first(), "the lowest comes first");
                     // Relaxed: the test has only one thread.
                     items[index].iter().for_each(|word| word.store(1, Ordering::Relaxed));
@@ -90,9 +90,9 @@ fn the_next_shrinker_recovers_the_batch_of_a_lost_one() {
     let withheld = Group { free: 0, settled: u32::MAX };
     // Relaxed: the test has only one thread.
     reserve.0.get().unwrap().groups[0].store(withheld.pack(), Ordering::Relaxed);
-    assert!(reserve.take(1).is_none());
+    assert!(reserve.take(1, &|| ()).is_none());
     discard(&reserve, &items);
-    assert_eq!(reserve.take(GROUP).unwrap().count(), GROUP);
+    assert_eq!(reserve.take(GROUP, &|| ()).unwrap().count(), GROUP);
 }
 
 #[cfg(all(target_os = "linux", not(leasehold_tiny)))]
@@ -109,5 +109,5 @@ fn memory_that_the_os_keeps_is_not_counted_as_discarded() {
     // SAFETY: as above.
     unsafe { libc::syscall(libc::SYS_munlock, start, bytes) };
     assert_eq!(reserve.discarded_bytes(Items::of(&items)), 0);
-    assert!(reserve.take(1).is_some());
+    assert!(reserve.take(1, &|| ()).is_some());
 }

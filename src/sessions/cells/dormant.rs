@@ -32,7 +32,7 @@ impl Cells {
         &self,
     ) -> Option<impl DoubleEndedIterator<Item = ValueId> + use<>> {
         for (chunk, reserve) in self.dormant.get()?.by_chunk.iter().enumerate() {
-            if let Some(taken) = reserve.take(RUN as usize) {
+            if let Some(taken) = reserve.take(RUN as usize, &|| ()) {
                 return Some(taken.map(move |index| id_at(chunk, index)));
             }
         }

@@ -54,8 +54,8 @@ impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident>> Roster<T> {
         else {
             return;
         };
-        // The reserves take memory too, so the first call that parks slots must gain some.
-        // Relaxed: only shrinkers store it, one after the other.
+        // The reserves take memory too, so a call that finds them empty must gain some.
+        // Relaxed: a hint.
         if !segments.has_parked.load(Ordering::Relaxed) && !self.has_free_os_page() {
             return;
         }
@@ -82,6 +82,8 @@ impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident>> Roster<T> {
             // 4. Discard the OS pages that have only parked slots, or only unwritten notes or plans of such slots.
             // SAFETY: the caller is the only shrinker.
             unsafe { segment.discard() };
+            // Relaxed: a hint. A request has cleared it if the only parked slots were withheld.
+            segments.has_parked.store(true, Ordering::Relaxed);
         });
     }
 
@@ -198,11 +200,9 @@ impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident>> Segment<T> {
             // Release: as in `Roster::push`.
             used.fetch_sub(1, Ordering::Release);
         }
+        self.reserve.park(offset, self.slots.len());
         // Relaxed: a hint.
         segments.has_parked.store(true, Ordering::Relaxed);
-        // Relaxed: it only steers threads between lanes.
-        segments.has_room.store(true, Ordering::Relaxed);
-        self.reserve.park(offset, self.slots.len());
     }
 }
 

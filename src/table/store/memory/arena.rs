@@ -359,7 +359,7 @@ impl<K> Arena<K> {
     /// Takes some pages from a chunk's reserve. Returns the lowest, and puts the others on the stack.
     #[cold]
     fn revive(&self, chunk: &Chunk<K>) -> Option<NonNull<Page<K>>> {
-        let mut taken = chunk.reserve.take(REVIVED_MAX)?;
+        let mut taken = chunk.reserve.take(REVIVED_MAX, &|| ())?;
         chunk.restore_huge_pages();
         let lowest = taken.next()?;
         while let Some(index) = taken.next_back() {

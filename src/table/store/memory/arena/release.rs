@@ -176,7 +176,8 @@ impl<K> Arena<K> {
         loop {
             // SAFETY: chunks live as long as the arena.
             let chunk = Self::oldest_reserve(unsafe { newest.as_ref() }?)?;
-            let Some(index) = chunk.reserve.take(1).and_then(|mut taken| taken.next()) else {
+            let Some(index) = chunk.reserve.take(1, &|| ()).and_then(|mut taken| taken.next())
+            else {
                 continue;
             };
             if chunk.pages_before() + index < rank {
