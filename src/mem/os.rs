@@ -1,7 +1,7 @@
-//! Gives memory back to the OS without unmapping it.
+//! Advises the OS about memory: purges it, and decides where there are huge pages.
 //!
-//! Stale handles may read a page of the table, a slot or a cell for days, so none is freed before its owner.
-//! `madvise(MADV_DONTNEED)` takes the physical memory instead, and the addresses read as zeros from then on.
+//! Stale handles may read a page of the table, a slot or a cell for days, so none is freed before its owner. To *purge* it
+//! with `madvise(MADV_DONTNEED)` takes the physical memory instead, and the addresses read as zeros from then on.
 //!
 //! # Why this is sound
 //!
@@ -19,14 +19,29 @@
 //! those would come back.
 //!
 //! Models, Miri and the stress build make the stores themselves, in [`simulated`].
+//!
+//! # Quirks of Linux
+//!
+//! The sources are in the kernel's tree, the first three under `Documentation`.
+//!
+//! | Quirk | Source | So this module |
+//! |---|---|---|
+//! | A huge page that is purged in part stays allocated until memory is short. | `mm/transhuge.rst`, "Partial unmap" | first splits it with `MADV_COLD` |
+//! | `khugepaged` refills purged memory to make huge pages. | `admin-guide/mm/transhuge.rst`, `max_ptes_none` | forbids them there |
+//! | A purge can clear the tags of a live block. | `arch/arm64/memory-tagging-extension.rst` | leaves tagged addresses alone |
+//! | On hugetlbfs, 5.18 to 6.0 round the length of a purge up. | `madvise_dontneed_free_valid_vma` in `mm/madvise.c` | purges nothing that rejects `MADV_COLD` |
+//! | Advice about huge pages splits a mapping, even beyond the allocation's life. A process may have 65,530. | `max_map_count` in `proc_sys_vm(5)` | has a budget for it |
 
 pub(crate) mod simulated;
 
+use core::alloc::Layout;
 use core::ops::Range;
-use core::ptr::NonNull;
+use core::ptr::{self, NonNull};
+use std::{fs, io};
 
 use self::simulated::NameWords;
 use crate::sync::IS_MODEL;
+use crate::sync::std_atomic::{AtomicUsize, CasLoop, Ordering};
 
 /// Whether this build stores zeros instead of calling the OS. Its OS pages have one byte, so each item can go alone.
 pub(crate) const IS_SIMULATED: bool = IS_MODEL || cfg!(any(miri, leasehold_tiny));
@@ -39,9 +54,20 @@ pub(crate) const IS_SUPPORTED: bool =
 /// system gives none, and nothing else changes.
 pub(crate) const HUGE_PAGE: usize = 2 << 20;
 
+/// A smaller allocation may be refilled after a purge. It is not worth two mappings, and its neighbours' huge page.
+const ADVISED_BYTES_MIN: usize = 64 << 10;
+/// No huge pages are forbidden while the process has so many mappings.
+const MAPPINGS_MAX: usize = 32_768;
+/// The same for an allocation below [`HUGE_PAGE`], so that many small ones leave room for the large ones.
+const MAPPINGS_MAX_IF_SMALL: usize = 8_192;
+/// The mappings are counted once in so many requests for them.
+const RECOUNT_INTERVAL: usize = 512;
+
 /// What [`advise`] tells the OS about some memory.
 #[derive(Clone, Copy)]
 enum Advice {
+    /// Splits a huge page that the range covers in part. Locked memory and hugetlbfs reject it.
+    Cold,
     Purge,
     HugePages,
     NoHugePages,
@@ -59,25 +85,69 @@ pub(crate) fn os_page() -> usize {
     1
 }
 
-/// Calls `madvise`, and returns whether it has succeeded.
+/// Calls `madvise`.
 ///
 /// # Safety
 ///
-/// The bytes are whole OS pages of one allocation. For [`Advice::Purge`], the three conditions of this module hold.
+/// For [`Advice::Purge`], the bytes are whole OS pages of one allocation, and the three conditions of this module hold.
+/// Other advice changes no contents.
 #[inline]
-unsafe fn advise(start: *mut u8, bytes: usize, advice: Advice) -> bool {
+unsafe fn advise(start: *mut u8, bytes: usize, advice: Advice) -> Result<(), io::ErrorKind> {
     #[cfg(any(target_os = "linux", target_os = "android"))]
     if !IS_SIMULATED {
         let advice = match advice {
+            Advice::Cold => libc::MADV_COLD,
             Advice::Purge => libc::MADV_DONTNEED,
             Advice::HugePages => libc::MADV_HUGEPAGE,
             Advice::NoHugePages => libc::MADV_NOHUGEPAGE,
         };
-        // SAFETY: by the contract. Advice about huge pages changes no contents.
-        return unsafe { libc::madvise(start.cast(), bytes, advice) } == 0;
+        // SAFETY: by the contract.
+        let status = unsafe { libc::madvise(start.cast(), bytes, advice) };
+        return if status == 0 { Ok(()) } else { Err(io::Error::last_os_error().kind()) };
     }
     let _ = (start, bytes, advice);
-    false
+    Err(io::ErrorKind::Unsupported)
+}
+
+/// Returns whether the kernel does not know [`Advice::Cold`], as before Linux 5.4. Then it cannot purge hugetlbfs either.
+#[inline]
+fn lacks_cold() -> bool {
+    // A kernel that knows the advice reports instead that nothing is mapped there.
+    // SAFETY: it is no purge.
+    unsafe { advise(ptr::null_mut(), os_page(), Advice::Cold) == Err(io::ErrorKind::InvalidInput) }
+}
+
+/// Takes the two mappings that one advice can add from the budget. Returns `false` if the process has `limit` already.
+///
+/// Advice that is repeated, or whose memory was unmapped, has added none. Only a count can tell, so each corrects the sum.
+#[inline]
+fn take_mappings(limit: usize) -> bool {
+    static REQUESTS: AtomicUsize = AtomicUsize::new(1);
+    static MAPPINGS: AtomicUsize = AtomicUsize::new(0);
+    // Relaxed: it publishes nothing.
+    if REQUESTS.fetch_add(1, Ordering::Relaxed) % RECOUNT_INTERVAL == 0 {
+        if let Ok(maps) = fs::read("/proc/self/maps") {
+            // Relaxed: the next count finds the advice that this one overwrites.
+            MAPPINGS.store(maps.split(|byte| *byte == b'\n').count(), Ordering::Relaxed);
+        }
+    }
+    let take = |mappings| (mappings < limit).then_some(mappings + 2);
+    // Relaxed, both: it publishes nothing.
+    MAPPINGS.cas_loop(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
+}
+
+/// Returns whether a huge page has no room for more than `len` items.
+#[inline]
+fn fills_huge_page(item_bytes: usize, len: usize) -> bool {
+    (len + 1) * item_bytes > HUGE_PAGE
+}
+
+/// Returns the layout of `len` items. With `huge_pages`, it suits [`Items::ask_for_huge_pages`].
+#[inline]
+pub(crate) fn layout_of(item_bytes: usize, align: usize, len: usize, huge_pages: bool) -> Layout {
+    let least = if huge_pages && fills_huge_page(item_bytes, len) { HUGE_PAGE } else { 1 };
+    Layout::from_size_align((item_bytes * len).max(least), align.max(least))
+        .expect("the items are no larger than an allocation can be")
 }
 
 /// The items of one allocation, which have one size and lie one behind the other.
@@ -112,6 +182,7 @@ impl Items {
 
     /// Gives back the whole OS pages within a run of items. Returns `false` if the OS has kept them.
     ///
+    /// They stay away only after [`prepare_purge`](Self::prepare_purge).
     /// A simulation passes each index to `name_words`, to learn the words of that item.
     ///
     /// # Safety
@@ -123,34 +194,49 @@ impl Items {
             simulated::store_zeros(run, name_words);
             return true;
         }
-        let pages = self.os_pages(run, os_page());
+        let os_page = os_page();
+        let pages = self.os_pages(run, os_page);
+        if pages.is_empty() {
+            return true;
+        }
+        // The top byte of an address is its tag.
+        if self.start.addr().get() as u64 >> 56 != 0 {
+            return false;
+        }
+        // Only the huge pages at the two ends can reach beyond the run.
+        for end in [pages.start, pages.end - os_page] {
+            // SAFETY: it is no purge.
+            let is_split = unsafe { self.advise(end..end + os_page, Advice::Cold) };
+            if !is_split && !lacks_cold() {
+                return false;
+            }
+        }
         // SAFETY: by the contract.
-        pages.is_empty() || unsafe { self.advise(pages, Advice::Purge) }
+        unsafe { self.advise(pages, Advice::Purge) }
     }
 
-    /// Keeps the kernel from refilling purged memory to make huge pages of it. Call it before the first purge.
-    ///
-    /// The advice lasts, and can add two to the about 65,000 mappings that a process may have. So it covers all items,
-    /// and is for large allocations: see [`is_large`](Self::is_large).
+    /// Forbids huge pages in all items, if they are worth it and the budget allows. A shrink calls it before its first purge.
     #[inline]
-    pub(crate) fn forbid_huge_pages(self) {
-        // SAFETY: this advice changes no contents.
-        unsafe { self.advise(self.os_pages(0..self.len, os_page()), Advice::NoHugePages) };
+    pub(crate) fn prepare_purge(self) {
+        let bytes = self.len * self.item_bytes + self.spare_bytes;
+        let limit = if bytes < HUGE_PAGE { MAPPINGS_MAX_IF_SMALL } else { MAPPINGS_MAX };
+        if !IS_SIMULATED && bytes >= ADVISED_BYTES_MIN && take_mappings(limit) {
+            // SAFETY: it is no purge.
+            unsafe { self.advise(self.os_pages(0..self.len, os_page()), Advice::NoHugePages) };
+        }
     }
 
-    /// Asks for huge pages. Nothing depends on whether the OS gives them.
+    /// Asks for huge pages, if the items fill one. Nothing depends on whether the OS gives them.
     #[inline]
     pub(crate) fn ask_for_huge_pages(self) {
-        // SAFETY: this advice changes no contents.
-        unsafe { self.advise(self.os_pages(0..self.len, os_page()), Advice::HugePages) };
+        if fills_huge_page(self.item_bytes, self.len) {
+            // SAFETY: it is no purge.
+            unsafe { self.advise(self.os_pages(0..self.len, os_page()), Advice::HugePages) };
+        }
     }
 
-    /// Returns whether the items fill a huge page.
-    #[inline]
-    pub(crate) fn is_large(self) -> bool {
-        self.len * self.item_bytes + self.spare_bytes >= HUGE_PAGE
-    }
-
+    /// Returns whether the OS has taken the advice.
+    ///
     /// # Safety
     ///
     /// As for [`advise`], with `pages` from [`os_pages`](Self::os_pages).
@@ -158,14 +244,14 @@ impl Items {
     unsafe fn advise(self, pages: Range<usize>, advice: Advice) -> bool {
         let start = self.start.as_ptr().wrapping_add(pages.start);
         // SAFETY: by the contract.
-        !pages.is_empty() && unsafe { advise(start, pages.len(), advice) }
+        !pages.is_empty() && unsafe { advise(start, pages.len(), advice) }.is_ok()
     }
 }
 
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod tests {
     use super::*;
-    use crate::sync::atomic::{AtomicU64, Ordering};
+    use crate::sync::atomic::AtomicU64;
 
     #[test]
     fn a_run_is_rounded_inwards_for_every_page_size() {
@@ -200,5 +286,29 @@ mod tests {
             let is_purged = IS_SUPPORTED && pages.contains(&(8 * at));
             assert!(is_zero == is_purged || (IS_SIMULATED && is_purged), "word {at}");
         }
+    }
+
+    /// The mapping needs no pool of huge pages, as nothing touches it.
+    #[cfg(all(target_os = "linux", target_arch = "x86_64", not(any(miri, leasehold_tiny))))]
+    #[test]
+    fn nothing_is_purged_on_hugetlbfs_or_at_a_tagged_address() {
+        let is_purged = |start: *mut libc::c_void| {
+            let start = NonNull::new(start.cast()).unwrap();
+            let items = Items { start, item_bytes: 4_096, len: 512, spare_bytes: 0 };
+            // SAFETY: nothing else uses the memory.
+            unsafe { items.purge(0..1, &|_, _| ()) }
+        };
+        // x86-64 rejects a tagged address itself, so check that the kernel is not asked.
+        // SAFETY: it is this thread's `errno`.
+        unsafe { *libc::__errno_location() = 0 };
+        assert!(!is_purged(ptr::without_provenance_mut(0x0b00_7000_0000_0000)));
+        assert_eq!(io::Error::last_os_error().raw_os_error(), Some(0));
+
+        let flags =
+            libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_HUGETLB | libc::MAP_NORESERVE;
+        // SAFETY: it is a new mapping.
+        let start =
+            unsafe { libc::mmap(ptr::null_mut(), HUGE_PAGE, libc::PROT_READ, flags, -1, 0) };
+        assert!(start == libc::MAP_FAILED || !is_purged(start));
     }
 }

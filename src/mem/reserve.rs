@@ -21,14 +21,14 @@ use core::ops::Range;
 
 use crate::mem::boxed::boxed_slice;
 use crate::mem::os::simulated::NameWords;
-use crate::mem::os::{HUGE_PAGE, Items, os_page};
+use crate::mem::os::{Items, os_page};
 use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
 use crate::sync::once_box::OnceBox;
 
 /// The number of items in a word of the bitmap.
 const GROUP: usize = 32;
-/// The shrinker withholds about so many bytes at a time, or one word's items. A smaller batch would split huge pages.
-const BATCH_BYTES: usize = HUGE_PAGE;
+/// The shrinker withholds about so many bytes at a time, or one word's items. Each batch costs system calls.
+const BATCH_BYTES: usize = 2 << 20;
 
 /// Acts on a run of items while they are withheld.
 type VisitRun<'a> = &'a dyn Fn(Range<usize>);
@@ -176,14 +176,14 @@ impl Reserve {
         let Some(bitmap) = self.0.get() else { return };
         let len = bitmap.groups.len();
         let batch = (BATCH_BYTES / items.item_bytes).div_ceil(GROUP).max(1);
-        let mut is_advised = !items.is_large();
+        let mut is_prepared = false;
         for start in (0..len).step_by(batch) {
             let batch = start..len.min(start + batch);
             if visit.is_none() && batch.clone().all(|at| bitmap.group(at).pending() == 0) {
                 continue;
             }
-            if !core::mem::replace(&mut is_advised, true) {
-                items.forbid_huge_pages();
+            if !core::mem::replace(&mut is_prepared, true) {
+                items.prepare_purge();
             }
             // SAFETY: by the contract.
             unsafe { bitmap.discard_batch(batch, items, name_words, visit) };

@@ -44,6 +44,7 @@ pub struct SessionsBuilder<K, V> {
     max_capacity: Option<usize>,
     time: Time,
     is_swept_by_hand: bool,
+    huge_pages: bool,
     types: PhantomData<fn() -> (K, V)>,
 }
 
@@ -93,7 +94,13 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
     /// Returns a builder, to set a capacity or a clock.
     pub fn builder() -> SessionsBuilder<K, V> {
         let (time, types) = (Time::Default, PhantomData);
-        SessionsBuilder { max_capacity: None, time, is_swept_by_hand: false, types }
+        SessionsBuilder {
+            max_capacity: None,
+            time,
+            is_swept_by_hand: false,
+            huge_pages: true,
+            types,
+        }
     }
 }
 
@@ -151,6 +158,19 @@ impl<K: Key, V: Send + 'static> SessionsBuilder<K, V> {
         Self { is_swept_by_hand: true, ..self }
     }
 
+    /// Sets whether the sessions ask Linux for huge pages from about 185,000 entries on (default: yes), as a
+    /// [table](crate::table::Builder::huge_pages) does. Turn it off if a seccomp filter forbids that `madvise`.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// let sessions = leasehold::Sessions::<u64, String>::builder().huge_pages(false).build();
+    /// # assert!(sessions.is_empty());
+    /// ```
+    pub fn huge_pages(self, huge_pages: bool) -> Self {
+        Self { huge_pages, ..self }
+    }
+
     /// Creates the sessions.
     ///
     /// # Panics
@@ -174,6 +194,7 @@ impl<K: Key, V: Send + 'static> SessionsBuilder<K, V> {
             }
         };
         let table = LeaseTable::builder().clock(clock).max_term(NEAR_MAX).histograms();
+        let table = table.huge_pages(self.huge_pages);
         let table = if is_by_hand { table.sweep_by_hand() } else { table };
         let table = if cfg!(leasehold_loom) { table.shards(1) } else { table };
         let mut table =

@@ -1,10 +1,12 @@
-//! A large table asks for huge pages, unless it was built without them. Each test has its own process,
+//! A large table or `Sessions` asks for huge pages, unless it was built without them. Each test has its own process,
 //! because it measures the memory of the whole process.
 #![cfg(target_os = "linux")]
 
 use std::fs;
+use std::time::Duration;
 
 use crate::support::own_process;
+use leasehold::Sessions;
 use leasehold::clock::ManualClock;
 use leasehold::table::LeaseTable;
 
@@ -40,6 +42,12 @@ pub(super) fn bytes_with_flag(wanted: &str) -> Option<usize> {
     Some(advised)
 }
 
+/// Turns huge pages off for this process. They make memory resident that was never used, by more than a test's slack.
+pub(super) fn disable_huge_pages() {
+    // SAFETY: it only sets a flag of this process.
+    unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1_usize, 0_usize, 0_usize, 0_usize) };
+}
+
 fn table(huge_pages: bool) -> LeaseTable<u64, leasehold::table::DefaultHashBuilder, ManualClock> {
     let builder = LeaseTable::builder().capacity(KEYS).huge_pages(huge_pages);
     builder.clock(ManualClock::new()).build().unwrap()
@@ -59,6 +67,25 @@ fn a_large_table_asks_for_huge_pages_unless_it_is_built_without() {
     let more = advised().unwrap() - before;
     assert!(more > asked.memory_bytes() / 2, "{more} of {} bytes", asked.memory_bytes());
     assert!(declined.memory_bytes() <= asked.memory_bytes());
+}
+
+#[test]
+#[cfg_attr(leasehold_tiny, ignore = "that build gives the OS no advice")]
+fn many_sessions_ask_for_huge_pages_unless_they_are_built_without() {
+    own_process!();
+    let Some(before) = advised() else { return };
+    let builder = || Sessions::<u64, u64>::builder().clock(ManualClock::new()).sweep_by_hand();
+    let fill = |sessions: &Sessions<u64, u64>| {
+        for key in 0..250_000 {
+            sessions.try_insert(key, key, Duration::from_secs(10)).unwrap();
+        }
+    };
+    let declined = builder().huge_pages(false).build();
+    fill(&declined);
+    assert_eq!(advised(), Some(before));
+    let asked = builder().build();
+    fill(&asked);
+    assert!(advised().unwrap() > before);
 }
 
 #[test]

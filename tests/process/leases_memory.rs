@@ -1,10 +1,11 @@
 //! What the OS sees when `Leases` give their memory back.
 #![cfg(all(target_os = "linux", target_env = "gnu", not(leasehold_tiny)))]
 
-use std::{fs, thread};
+use std::thread;
 
 use leasehold::{Holder, Lease};
 
+use super::huge_pages::{bytes_with_flag, disable_huge_pages};
 use super::rosters::resident_kib;
 use crate::support::{Task, World, own_process};
 
@@ -16,7 +17,7 @@ fn resident_bytes() -> usize {
     resident_kib() as usize * 1024
 }
 
-fn burst(holder: &Holder<u64>, count: u64) -> Vec<Lease<u64>> {
+pub(super) fn burst(holder: &Holder<u64>, count: u64) -> Vec<Lease<u64>> {
     (0..count).map(|key| holder.acquire(key).wait().unwrap()).collect()
 }
 
@@ -30,36 +31,16 @@ fn page_faults() -> i64 {
     usage.ru_minflt as _
 }
 
-/// Returns how many KiB of the process must not become huge pages: `VmFlags` of `proc_pid_smaps(5)`.
-fn kib_without_huge_pages() -> usize {
-    let mut size = 0;
-    let mut sum = 0;
-    for line in fs::read_to_string("/proc/self/smaps").unwrap().lines() {
-        let mut words = line.split_whitespace();
-        match words.next() {
-            Some("Size:") => size = words.next().unwrap().parse().unwrap(),
-            Some("VmFlags:") if words.any(|flag| flag == "nh") => sum += size,
-            _ => {}
-        }
-    }
-    sum
-}
-
 /// An emulator has memory of its own in the process, and ignores some advice.
-fn is_emulated() -> bool {
+pub(super) fn is_emulated() -> bool {
     std::env::var_os("LEASEHOLD_RUNNER").is_some()
 }
 
-/// Returns whether the OS gives huge pages unasked. They make memory resident that was never used.
-fn has_huge_pages_always() -> bool {
-    let setting = fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
-    setting.is_ok_and(|setting| setting.contains("[always]"))
-}
-
 fn gauge_follows_the_resident_memory(take: fn(&World, &Holder<u64>, u64) -> Lease<u64>) {
-    if is_emulated() || has_huge_pages_always() {
+    if is_emulated() {
         return;
     }
+    disable_huge_pages();
     let mut leases = Vec::from_iter((0..BURST).map(|_| None));
     let start = resident_bytes();
     let world = World::new();
@@ -99,9 +80,10 @@ fn a_burst_of_holders_goes_back_to_the_os() {
 #[test]
 fn a_burst_in_a_used_heap_goes_back_to_the_os() {
     own_process!();
-    if is_emulated() || has_huge_pages_always() {
+    if is_emulated() {
         return;
     }
+    disable_huge_pages();
     // The last segment of the roster stays nearly unused.
     const COUNT: u64 = (1 << 17) + 5_000;
     let mut leases = Vec::with_capacity(COUNT as usize);
@@ -126,23 +108,22 @@ fn a_burst_in_a_used_heap_goes_back_to_the_os() {
 
 /// Otherwise the kernel would refill them in the background. The advice costs mappings, so small allocations get none.
 #[test]
-fn only_large_discarded_allocations_decline_huge_pages() {
+fn purged_allocations_decline_huge_pages_unless_they_are_small() {
     own_process!();
-    if is_emulated() || !fs::exists("/sys/kernel/mm/transparent_hugepage").unwrap() {
-        return;
-    }
+    let Some(before) = bytes_with_flag("nh").filter(|_| !is_emulated()) else { return };
     let world = World::new();
     let holder = world.holder("ann");
-    let before = kib_without_huge_pages();
-    drop(burst(&holder, 10_000));
+    drop(burst(&holder, 1_000));
+    let peak = world.leases.memory_bytes();
     world.leases.shrink_to_fit();
-    assert_eq!(kib_without_huge_pages(), before);
+    assert!(world.leases.memory_bytes() < peak);
+    assert_eq!(bytes_with_flag("nh"), Some(before));
 
     drop(burst(&holder, BURST));
     world.leases.shrink_to_fit();
-    // The index has 10 MiB in large levels, and the roster 19 in large segments.
-    let declined = kib_without_huge_pages() - before;
-    assert!(declined > 26 << 10, "{declined} KiB");
+    // The index has 10 MiB, and the roster 20.
+    let declined = bytes_with_flag("nh").unwrap() - before;
+    assert!(declined > 29 << 20, "{declined} bytes");
 }
 
 #[test]
@@ -182,13 +163,16 @@ fn no_later_request_reads_all_purged_pages_above_its_line() {
     assert!(is_emulated() || most < 20, "{most} page faults");
 }
 
-/// Lets each `madvise` of the calling thread fail, as on locked memory.
-fn reject_advice() {
+/// Lets each `madvise` of the calling thread with this advice fail, as if the kernel did not know it.
+fn reject_advice(advice: libc::c_int) {
     let step = |code: u32, jf, k| libc::sock_filter { code: code as u16, jt: 0, jf, k };
     let mut steps = [
         // The number of the system call is the first word.
         step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
-        step(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 1, libc::SYS_madvise as u32),
+        step(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 3, libc::SYS_madvise as u32),
+        // The low half of the third argument.
+        step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 32),
+        step(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 1, advice as u32),
         step(libc::BPF_RET | libc::BPF_K, 0, libc::SECCOMP_RET_ERRNO | libc::EINVAL as u32),
         step(libc::BPF_RET | libc::BPF_K, 0, libc::SECCOMP_RET_ALLOW),
     ];
@@ -214,7 +198,7 @@ fn memory_that_the_os_has_kept_is_counted_and_goes_with_the_next_call() {
 
     let leases = world.leases.clone();
     let rejected_call = thread::spawn(move || {
-        reject_advice();
+        reject_advice(libc::MADV_DONTNEED);
         leases.shrink_to_fit();
     });
     rejected_call.join().unwrap();
@@ -226,4 +210,20 @@ fn memory_that_the_os_has_kept_is_counted_and_goes_with_the_next_call() {
     assert!(left < peak / 8, "{left} of {peak} bytes are left");
     assert!(survivor.check().is_ok());
     assert!(!world.is_free(BURST - 1));
+}
+
+#[test]
+fn a_kernel_that_cannot_split_huge_pages_still_gets_the_memory() {
+    own_process!();
+    if is_emulated() {
+        return;
+    }
+    let world = World::new();
+    let holder = world.holder("ann");
+    drop(burst(&holder, BURST / 4));
+    let peak = world.leases.memory_bytes();
+    reject_advice(libc::MADV_COLD);
+    world.leases.shrink_to_fit();
+    let left = world.leases.memory_bytes();
+    assert!(left < peak / 4, "{left} of {peak} bytes are left");
 }

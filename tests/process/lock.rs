@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use leasehold::{KeyedLock, KeyedRwLock};
 
+use super::huge_pages::disable_huge_pages;
 use super::rosters::resident_kib;
 use crate::support::channel::channel;
 use crate::support::process::{is_child, this_test};
@@ -90,8 +91,7 @@ fn assert_plateau<G>(lock: impl Fn(u64) -> G) {
         (false, true) => (100_000, 300_000, 3_072),
         (false, false) => (40_000, 80_000, 450),
     };
-    // SAFETY: it only sets a flag of this process. One huge page would exceed the slack.
-    unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1_usize, 0_usize, 0_usize, 0_usize) };
+    disable_huge_pages();
     let (mut window, mut early) = (Vec::from_iter((0..WINDOW).map(&lock)), 0);
     for key in WINDOW..end {
         // A key that returns passes the table's probation.

@@ -2,6 +2,7 @@
 
 mod counter;
 mod fork;
+mod huge_heap;
 mod huge_pages;
 #[cfg(not(leasehold_tiny))]
 mod idle;

@@ -9,7 +9,7 @@ use leasehold::clock::ManualClock;
 use leasehold::sessions::{SessionError, SessionToken};
 
 use super::fork::succeeds_in_child;
-use super::huge_pages::bytes_with_flag;
+use super::huge_pages::{bytes_with_flag, disable_huge_pages};
 use super::rosters::resident_kib;
 use crate::support::own_process;
 use crate::support::process::this_test;
@@ -36,8 +36,7 @@ fn a_token_of_an_earlier_run_is_rejected_and_smaller() {
 }
 
 fn by_hand<V: Send + 'static>(max_capacity: usize) -> (Sessions<u64, V>, ManualClock) {
-    // SAFETY: it only sets a flag of this process. One huge page would exceed the slack.
-    unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1_usize, 0_usize, 0_usize, 0_usize) };
+    disable_huge_pages();
     let clock = ManualClock::new();
     let builder = Sessions::builder().clock(clock.clone()).max_capacity(max_capacity);
     (builder.sweep_by_hand().build(), clock)
@@ -136,16 +135,18 @@ fn a_shrink_gives_a_burst_back_and_the_drop_does_not_touch_it_again() {
     assert!(peak_kib() < highest + 2_000, "{highest} KiB, then {}", peak_kib());
 }
 
-/// The kernel would refill discarded memory to make huge pages. But the advice against that can add two mappings.
+/// The kernel would refill purged memory to make huge pages. But the advice against that can add two mappings.
 #[test]
-fn a_shrink_forbids_huge_pages_only_in_large_chunks_of_cells() {
+fn a_shrink_forbids_huge_pages_in_all_but_small_chunks_of_cells() {
     own_process!();
     let Some(before) = bytes_with_flag("nh") else { return };
     let forbidden = || bytes_with_flag("nh").unwrap() - before;
     let (sessions, _) = by_hand::<Large>(usize::MAX);
-    insert_all(&sessions, 10_000);
-    revoke_all(&sessions, 10_000);
+    insert_all(&sessions, 800);
+    revoke_all(&sessions, 800);
+    let peak = sessions.memory_bytes();
     sessions.shrink_to_fit();
+    assert!(sessions.memory_bytes() < peak);
     assert_eq!(forbidden(), 0);
 
     insert_all(&sessions, BURST);

@@ -99,14 +99,16 @@ fn a_shrink_that_must_keep_a_chunk_leaves_its_unused_pages_untouched() {
     assert!(rise < MIB / 4, "{rise} more bytes");
 }
 
-/// The kernel would otherwise fill the discarded ranges again within minutes.
+/// The kernel would otherwise fill the purged ranges again within minutes.
 #[test]
-fn huge_pages_are_forbidden_in_discarded_chunks_until_these_are_used_again() {
+fn huge_pages_are_forbidden_in_purged_chunks_until_these_are_used_again() {
     own_process!();
     let table = build(&ManualClock::new(), |setup| setup.shards(8));
     let Some(forbidden) = bytes_with_flag("nh") else { return };
-    burst(&table, BURST / 10, 0);
+    burst(&table, 2_500, 0);
+    let peak = table.memory_bytes();
     table.shrink_to_fit();
+    assert!(table.memory_bytes() < peak);
     assert_eq!(bytes_with_flag("nh"), Some(forbidden), "small chunks get no mappings of their own");
     burst(&table, BURST, BURST);
     let asked = bytes_with_flag("hg").unwrap();

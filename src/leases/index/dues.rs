@@ -291,12 +291,9 @@ impl Dues {
         unsafe { items.purge(dues_within(lines), &|at, words| words.atomic(&self.lines[at].0)) };
     }
 
-    /// Like [`Items::forbid_huge_pages`], if the dues are large.
+    /// Like [`Items::prepare_purge`].
     #[inline]
-    pub(super) fn forbid_huge_pages(&self) {
-        let items = Items::of(&self.lines);
-        if items.is_large() {
-            items.forbid_huge_pages();
-        }
+    pub(super) fn prepare_purge(&self) {
+        Items::of(&self.lines).prepare_purge();
     }
 }

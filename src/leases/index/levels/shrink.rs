@@ -179,12 +179,11 @@ impl Index {
 
         // The lines first. One system call serves a whole run of pages.
         let level = self.level(number);
-        let items = Items::of(&level.lines);
         let mut is_first_run = true;
         pages.for_each_run(&can_go, &mut |run| {
-            if mem::take(&mut is_first_run) && items.is_large() {
-                items.forbid_huge_pages();
-                level.dues.forbid_huge_pages();
+            if mem::take(&mut is_first_run) {
+                Items::of(&level.lines).prepare_purge();
+                level.dues.prepare_purge();
             }
             // SAFETY: the lines are empty, and by the contract no request writes to an empty, unprotected line.
             if unsafe { pages.discard(run.clone()) } {

@@ -165,11 +165,8 @@ impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident>> Segment<T> {
         }
         let notes = self.notes.get().map_or(&[][..], |notes| notes);
         let plans = self.plans.get().map_or(&[][..], |plans| plans);
-        for items in [Items::of(notes), Items::of(plans)] {
-            if items.is_large() {
-                items.forbid_huge_pages();
-            }
-        }
+        Items::of(notes).prepare_purge();
+        Items::of(plans).prepare_purge();
         // This covers the slots that were discarded before, as the notes and plans may have been allocated since.
         // SAFETY: the reserve withholds the run.
         let visit = |run: Range<usize>| unsafe {

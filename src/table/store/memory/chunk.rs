@@ -9,7 +9,7 @@ use core::alloc::Layout;
 use core::ptr::{self, NonNull};
 use std::alloc;
 
-use crate::mem::os::{HUGE_PAGE as HUGE, Items};
+use crate::mem::os::{self, HUGE_PAGE as HUGE, Items};
 use crate::mem::reserve::Reserve;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_atomic::AtomicBool;
@@ -40,17 +40,8 @@ impl ChunkPolicy {
         (pages / 4).clamp(1, (HUGE / size).max(1))
     }
 
-    /// Returns whether the system is asked for huge pages for a chunk with so many pages.
-    fn asks_for_huge<K>(self, pages: usize) -> bool {
-        self.huge && (pages + 1) * self.layout.size::<K>() > HUGE
-    }
-
     fn layout<K>(self, pages: usize) -> Layout {
-        let (size, alignment) = (self.layout.size::<K>() * pages, align_of::<Page<K>>());
-        let least = if self.asks_for_huge::<K>(pages) { HUGE } else { 1 };
-        let (size, alignment) = (size.max(least), alignment.max(least));
-        Layout::from_size_align(size, alignment)
-            .expect("a chunk is no larger than an allocation can be")
+        os::layout_of(self.layout.size::<K>(), align_of::<Page<K>>(), pages, self.huge)
     }
 }
 
@@ -67,8 +58,8 @@ pub(crate) struct Chunk<K> {
     used: AtomicU64,
     /// The unused pages that a shrinker has set aside. They have restarted.
     pub(super) reserve: Reserve,
-    /// Whether the chunk had asked for huge pages, and a shrinker has forbidden them.
-    misses_huge_pages: AtomicBool,
+    /// Whether a shrinker has purged pages since a thread last took one from the reserve.
+    pub(super) is_purged: AtomicBool,
 }
 
 impl<K> Chunk<K> {
@@ -97,9 +88,9 @@ impl<K> Chunk<K> {
             policy,
             used: AtomicU64::new(0),
             reserve: Reserve::default(),
-            misses_huge_pages: AtomicBool::new(false),
+            is_purged: AtomicBool::new(false),
         };
-        if policy.asks_for_huge::<K>(pages) {
+        if policy.huge {
             chunk.items().ask_for_huge_pages();
         }
         NonNull::from(Box::leak(Box::new(chunk)))
@@ -172,16 +163,10 @@ impl<K> Chunk<K> {
         self.total - self.pages
     }
 
-    /// Notes that huge pages were forbidden, so that [`restore_huge_pages`](Self::restore_huge_pages) asks again.
-    pub(super) fn miss_huge_pages(&self) {
-        // Relaxed: a hint.
-        self.misses_huge_pages.store(self.policy.asks_for_huge::<K>(self.pages), Ordering::Relaxed);
-    }
-
     /// Asks for huge pages again, as the table is growing into this chunk.
     pub(super) fn restore_huge_pages(&self) {
         // Relaxed: a hint.
-        if self.misses_huge_pages.swap(false, Ordering::Relaxed) {
+        if self.policy.huge && self.is_purged.swap(false, Ordering::Relaxed) {
             self.items().ask_for_huge_pages();
         }
     }

@@ -14,7 +14,6 @@ use core::ptr::NonNull;
 use super::{Arena, Blank, TickWindow};
 use crate::collections::sort::sort_by_rank;
 use crate::counters::stripes::Stripes;
-use crate::mem::os::HUGE_PAGE;
 use crate::sync::atomic::Ordering;
 use crate::sync::hazard::sticky::Idle;
 use crate::table::store::memory::chunk::Chunk;
@@ -23,11 +22,6 @@ use crate::threads::fork::NoFork;
 
 /// The shrinker has at most so many spare pages in hand, and scans the hazard pointers once for them.
 const BATCH: usize = 256;
-
-/// An arena of this size forbids huge pages also in its smaller chunks, from [`CHUNK_BYTES_MIN`] on. There are about ten of
-/// these, which together fill four huge pages.
-const ARENA_BYTES_MIN: u64 = 4 * HUGE_PAGE as u64;
-const CHUNK_BYTES_MIN: u64 = HUGE_PAGE as u64 / 8;
 
 /// Finds the chunk of a page by its address.
 pub(crate) struct ChunkMap<'a, K> {
@@ -209,15 +203,11 @@ impl<K> Arena<K> {
     where
         K: 'static,
     {
-        let is_large = self.bytes() >= ARENA_BYTES_MIN;
         self.visit_chunks(&mut |chunk| {
             if !chunk.reserve.any_pending(&|_| true) || Self::is_any_listed(chunk) {
                 return;
             }
             let items = chunk.items();
-            if is_large && chunk.bytes() >= CHUNK_BYTES_MIN {
-                items.forbid_huge_pages();
-            }
             // SAFETY: each parked page was wiped, and then found unprotected and not listed. Only a thread that takes it
             // from the reserve can change that. Others read its atomics, and act on neither wiped nor zeroed words.
             unsafe {
@@ -225,7 +215,8 @@ impl<K> Arena<K> {
                     .reserve
                     .discard(items, &|index, words| chunk.page(index).as_ref().name_words(words));
             }
-            chunk.miss_huge_pages();
+            // Relaxed: a hint.
+            chunk.is_purged.store(true, Ordering::Relaxed);
         });
     }
 
