@@ -17,7 +17,7 @@ const HELP: &str = "\
 Measures the memory and the speed after bursts of keys, and prints each result beside its target. It needs Linux.
 
 Usage: bursts [--only SUBJECT]... [--keys u64|string] [--size N] [--survivors N] [--threads N] [--bursts N]
-              [--wait SECONDS]
+              [--wait SECONDS] [--huge-pages]
 
   --only SUBJECT  table, sessions, leases, holders (a holder per request), lock, rw_lock, locked_map,
                   or one of the peers lockmap, dashmap and moka; all by default
@@ -27,6 +27,8 @@ Usage: bursts [--only SUBJECT]... [--keys u64|string] [--size N] [--survivors N]
   --threads N     the threads that share each burst; 1 by default
   --bursts N      3 by default; with more, it also compares the last with the third
   --wait SECONDS  how long the last burst waits before it measures again; 0 by default, and at most 500
+  --huge-pages    gives the heap transparent huge pages, and reports those that the call leaves allocated;
+                  it needs glibc 2.35, and Linux 6.12 on a quiet machine
 
 The targets are for the default size and survivors. Two of them take minutes for each subject and key type:
 
@@ -61,6 +63,7 @@ struct Options {
     subjects: Vec<Subject>,
     keys: Vec<Keys>,
     settings: Settings,
+    huge_pages: bool,
 }
 
 impl Options {
@@ -68,6 +71,7 @@ impl Options {
         let mut subjects = Vec::new();
         let mut keys = Vec::from(Keys::ALL);
         let mut settings = Settings::default();
+        let mut huge_pages = false;
         let mut arguments = lexopt::Parser::from_env();
         while let Some(argument) = arguments.next()? {
             match argument {
@@ -90,6 +94,7 @@ impl Options {
                     settings.bursts = arguments.value()?.parse::<NonZeroUsize>()?.get();
                 }
                 Long("wait") => settings.wait = Duration::from_secs(arguments.value()?.parse()?),
+                Long("huge-pages") => huge_pages = true,
                 // Cargo passes this to every bench.
                 Long("bench") => {}
                 Short('h') | Long("help") => {
@@ -105,7 +110,7 @@ impl Options {
         if subjects.is_empty() {
             subjects = Subject::ALL.into();
         }
-        Ok(Self { subjects, keys, settings })
+        Ok(Self { subjects, keys, settings, huge_pages })
     }
 }
 
@@ -114,7 +119,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     if let Some(order) = process::order() {
         let parse = |(subject, keys)| Subject::named(subject).zip(Keys::named(keys));
         let (subject, keys) = order.split_once(' ').and_then(parse).ok_or("an invalid order")?;
-        measure(subject, keys, options.settings);
+        measure(subject, keys, &options);
         return Ok(());
     }
     println!("# {:?}", options.settings);
@@ -124,7 +129,11 @@ fn main() -> Result<(), Box<dyn Error>> {
         for keys in &options.keys {
             let order = format!("{} {}", subject.name(), keys.name());
             println!("\n{order}");
-            let status = process::command(&order).status()?;
+            let mut command = process::command(&order);
+            if options.huge_pages {
+                process::use_huge_pages(&mut command);
+            }
+            let status = command.status()?;
             if !status.success() {
                 return Err(format!("`{order}` failed: {status}").into());
             }
@@ -133,14 +142,20 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-fn measure(subject: Subject, keys: Keys, settings: Settings) {
+fn measure(subject: Subject, keys: Keys, options: &Options) {
     let bursts = match keys {
-        Keys::Integers => bursts::measure::<u64>(subject, settings),
-        Keys::Strings => bursts::measure::<String>(subject, settings),
+        Keys::Integers => bursts::measure::<u64>(subject, options.settings),
+        Keys::Strings => bursts::measure::<String>(subject, options.settings),
     };
     print_bursts(&bursts);
     for check in targets::checks(subject, keys, &bursts) {
         println!("  {check}");
+    }
+    if options.huge_pages {
+        match targets::partly_purged(&bursts) {
+            Some(check) => println!("  {check}"),
+            None => println!("  this kernel does not count the huge pages that stay allocated"),
+        }
     }
 }
 

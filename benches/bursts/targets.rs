@@ -138,6 +138,13 @@ pub(crate) fn checks(subject: Subject, keys: Keys, bursts: &[Burst]) -> Vec<Chec
     checks
 }
 
+/// Checks what stays allocated beyond the resident memory. Returns `None` if the kernel does not tell.
+pub(crate) fn partly_purged(bursts: &[Burst]) -> Option<Check> {
+    let percent = |it: &Burst| Some(100.0 * it.partly_purged? / it.peak.resident);
+    let worst = bursts.iter().filter_map(percent).reduce(f64::max)?;
+    Some(Check::at_most("in partly purged huge pages, in % of the peak", worst, 5.0))
+}
+
 fn median(bursts: &[Burst], value: impl Fn(&Burst) -> f64) -> f64 {
     let mut values = Vec::from_iter(bursts.iter().map(value));
     values.sort_by(f64::total_cmp);

@@ -71,6 +71,8 @@ pub struct Burst {
     pub shrunk: Sample,
     /// After the steps that follow the call, and the wait.
     pub later: Sample,
+    /// The MiB in huge pages that the call has purged only in part, and that stay allocated, if the kernel tells.
+    pub partly_purged: Option<f64>,
     /// The time to take all keys.
     pub fill: Duration,
     pub call: Duration,
@@ -185,7 +187,10 @@ impl<'a, S: Store> Run<'a, S> {
         burst.released = self.sample();
         burst.step_before_call = self.time_steps().div_duration_f64(self.fresh_step);
 
+        let before = process::partly_purged();
         burst.call = time(|| self.store.shrink());
+        burst.partly_purged =
+            process::partly_purged().zip(before).map(|(after, before)| (after - before).max(0.0));
         burst.shrunk = self.sample();
         burst.idle_call = time(|| self.store.shrink());
         burst.step_after_call = self.time_steps().div_duration_f64(self.fresh_step);

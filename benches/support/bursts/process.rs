@@ -15,6 +15,22 @@ pub fn command(order: &str) -> Command {
     command
 }
 
+/// Lets glibc ask for huge pages for the whole heap of a [`command`]. It needs glibc 2.35, and a system that has them.
+pub fn use_huge_pages(command: &mut Command) {
+    let others = env::var("GLIBC_TUNABLES").map(|it| it + ":").unwrap_or_default();
+    command.env("GLIBC_TUNABLES", others + "glibc.malloc.hugetlb=1");
+}
+
+/// Returns the MiB in huge pages that are unmapped in part, and so allocated as a whole. `RssAnon` omits that part.
+///
+/// Linux counts them since 6.12, and only for the whole machine.
+pub(super) fn partly_purged() -> Option<f64> {
+    let path =
+        "/sys/kernel/mm/transparent_hugepage/hugepages-2048kB/stats/nr_anon_partially_mapped";
+    let pages: f64 = fs::read_to_string(path).ok()?.trim().parse().ok()?;
+    Some(2.0 * pages)
+}
+
 /// Returns what this process is to measure, if [`command`] has started it. A panic on any thread then ends it.
 pub fn order() -> Option<String> {
     let order = env::var(ORDER).ok()?;
