@@ -69,8 +69,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     #[inline(always)]
     pub(crate) fn locate_new(&self, key: &K) -> Hash {
         let hash = Hash::of(&self.hasher, key);
-        let below_shard = hash.below_shard(self.limits.shard_bits);
-        self.shard_of(below_shard).directory.peek(below_shard, hash).prefetch_probe(hash);
+        self.guess_page_by_directory(hash).prefetch_probe(hash);
         hash
     }
 

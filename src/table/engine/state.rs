@@ -95,11 +95,16 @@ impl<K, S, C> Engine<K, S, C> {
         match self.shortcut.page(hash) {
             // SAFETY: pages live as long as the table.
             Some(page) => unsafe { page.as_ref() },
-            None => {
-                let below_shard = hash.below_shard(self.limits.shard_bits);
-                self.shard_of(below_shard).directory.peek(below_shard, hash)
-            }
+            None => self.guess_page_by_directory(hash),
         }
+    }
+
+    /// Like [`guess_page`](Self::guess_page), without the shortcut.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(super) fn guess_page_by_directory(&self, hash: Hash) -> &Page<K> {
+        let shard_bits = self.limits.shard_bits;
+        let below_shard = hash.below_shard(shard_bits);
+        self.shard_of(below_shard).directory.peek(below_shard, hash, shard_bits)
     }
 
     /// Begins a peek at a page, as [`Stripes::begin_peek`] describes.

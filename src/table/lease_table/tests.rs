@@ -28,7 +28,7 @@ fn builder() -> Builder<u64, DefaultHashBuilder, ManualClock> {
 fn pages(shard: &Shard<u64>) -> impl Iterator<Item = &Page<u64>> {
     let mut next = Some(0);
     core::iter::from_fn(move || {
-        let page = shard.directory.peek(next?, Hash::from_bits(0));
+        let page = shard.directory.peek_page(next?);
         next = page.hash_range().after();
         Some(page)
     })

@@ -30,8 +30,10 @@ use crate::table::store::hash_range::HashRange;
 use crate::table::store::page::{Page, prefetch_home};
 use crate::table::store::steps::count_step;
 
-/// From this depth on, a shard has so many pages that a look-up by its directory prefetches the page.
-const SHARD_DEPTH_COLD: u32 = 3;
+/// A lookup by a directory prefetches its page if all shards together would have `1 << TABLE_DEPTH_COLD` entries at its depth.
+///
+/// While only some shards have that depth, the branch is mispredicted. So it flips at a size at which cache misses hide that.
+const TABLE_DEPTH_COLD: u32 = 10;
 
 /// The largest depth. `Shard::depth_limit` never exceeds it: a page of this depth is not split, and if it is full, keys
 /// are refused. So no directory has to grow further.
@@ -87,16 +89,16 @@ impl<K> Directory<K> {
     /// Returns the page of a hash, without a pin. The page may have been replaced, and may be in another life. Its
     /// memory stays mapped as long as the table lives.
     ///
-    /// If the directory has so many pages that this one may not be in the cache, also prefetches what a search for the
-    /// hash looks at.
+    /// If a table of `1 << shard_bits` such shards has so many pages that this one may not be in the cache, also prefetches
+    /// what a search for the hash looks at.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(crate) fn peek(&self, below_shard: u64, hash: Hash) -> &Page<K> {
+    pub(crate) fn peek(&self, below_shard: u64, hash: Hash, shard_bits: u32) -> &Page<K> {
         let array = self.array();
         // SAFETY: arrays are freed when the directory is dropped.
         let entry = unsafe { array.entry(below_shard) };
         // Acquire: pairs with the Release that moved the entry, so that this thread sees the page's memory initialised.
         let page = unmarked(entry.load(Ordering::Acquire));
-        if array.depth() >= SHARD_DEPTH_COLD {
+        if array.depth() + shard_bits >= TABLE_DEPTH_COLD {
             prefetch_home(page, hash);
         }
         // SAFETY: entries are never null, and pages live as long as the table.
