@@ -1,64 +1,109 @@
 //! Making room in a table that has reached its `max_capacity`, by evicting idle resources.
+//!
+//! A hand goes around the table, as in the CLOCK algorithm, so each page has a whole turn to gather idle keys. One-off keys
+//! are evicted first: unlike recurring ones, they will probably not be inserted again.
 
 use core::hash::BuildHasher;
 
 use crate::clock::Clock;
 use crate::key::Key;
-use crate::table::engine::shard::Ctx;
+use crate::sync::pin::Pinned;
+use crate::table::engine::replace::Evict;
 use crate::table::engine::state::Engine;
 use crate::table::store::hash::Hash;
 use crate::table::store::page::Page;
 use crate::table::store::slot::Slot;
 use crate::table::store::steps::count_step;
-use crate::table::store::word::{State, Word};
+use crate::table::store::word::State;
+
+/// A page keeps its recurring keys if at least one in so many of its idle keys is one-off. That bounds how many idle keys
+/// are copied for each that is evicted.
+const ONE_OFF_SHARE: usize = 8;
+
+/// The search for one-off keys ends when it has passed so many recurring ones, and evicts the first page of those instead.
+const SPARED_MAX: usize = 96;
+
+/// From the first recurring key on, a page counts as at least so many, which bounds the pages of that search.
+const SPARED_PER_PAGE_MIN: usize = 8;
+
+/// The number of idle keys in a page, and of the one-off keys among them.
+#[derive(Default)]
+struct IdleKeys {
+    all: usize,
+    one_off: usize,
+}
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
-    /// Evicts the idle resources of one page, however lately they were used. Begins with the page of this hash.
-    /// Returns whether there may be room now: then the caller tries again.
+    /// Evicts idle resources of one page, however lately they were used. Returns whether there may be room now: then the
+    /// caller tries again.
     #[cold]
-    pub(super) fn evict_idle(&self, hash: Hash, ctx: &Ctx<'_, K, S>) -> bool {
-        if self.evict_idle_in(self.shard(hash).page(hash, &self.limits, ctx.pinned), ctx) {
-            return true;
-        }
-        // Go once around the table, from where the last search ended. The pages before that were just emptied of idle
-        // resources, and those after it have had the longest time to gather some.
+    pub(super) fn evict_idle(&self, now: u64) -> bool {
         let start = self.capacity.hand();
         let mut searched = 0;
-        loop {
+        // A hash of the first page with recurring keys.
+        let mut recurring = None;
+        let mut spared = 0;
+        while spared < SPARED_MAX {
+            count_step();
             let pinned = self.pin();
             let at = Hash::from_bits(start.wrapping_add(searched));
             let page = self.shard(at).page(at, &self.limits, &pinned);
-            let next = page.hash_range().last_hash(self.limits.shard_bits).wrapping_add(1);
-            if self.evict_idle_in(page, &self.ctx(ctx.now, &pinned)) {
-                self.capacity.move_hand(next);
-                return true;
+            let idle = self.idle_keys(page, now, &pinned);
+            // The words of a frozen page do not change any more. Even if none is idle, finish its replacement, so that the
+            // next search sees the successor.
+            if idle.all > 0 || page.insertion().is_frozen() {
+                if idle.one_off * ONE_OFF_SHARE >= idle.all {
+                    self.evict_from(page, Evict::OneOff, now, &pinned);
+                    return true;
+                }
+                recurring.get_or_insert(at);
+            }
+            if recurring.is_some() {
+                spared += idle.all.max(SPARED_PER_PAGE_MIN);
             }
             // The distance from the start wraps when the circle is complete.
-            match next.wrapping_sub(start) {
+            match self.hash_after(page).wrapping_sub(start) {
                 distance if distance > searched => searched = distance,
-                // A shrinker or another thread may have evicted the idle resources before the search reached them.
-                _ => return !self.capacity.is_full(),
+                _ => break,
             }
         }
+        let Some(at) = recurring else {
+            // A shrinker or another thread may have evicted the idle resources before the search reached them.
+            return !self.capacity.is_full();
+        };
+        let pinned = self.pin();
+        let page = self.shard(at).page(at, &self.limits, &pinned);
+        self.evict_from(page, Evict::Idle, now, &pinned);
+        true
     }
 
-    /// Replaces a page if it has idle resources, and leaves them behind. Returns whether it did.
-    fn evict_idle_in(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>) -> bool {
-        count_step();
-        let shard = &self.shards[page.hash_range().shard];
-        // An expired lease with waiters goes to the first of them, and so is not idle.
-        self.end_waited(shard, page, ctx);
-        let time = page.time(ctx.now);
-        let is_idle = |word: Word| {
-            word.state() == State::Vacant || word.is_reclaimable(time) && !word.is_waited()
-        };
-        // The words of a frozen page do not change any more. What is idle there shows in its successor.
-        let has_idle =
-            page.slots().iter().map(Slot::word).any(is_idle) || page.insertion().is_frozen();
-        if has_idle {
-            shard.replace_evicting_idle(page, ctx);
+    /// Counts the idle keys of a page, after it has handed over the expired leases that have waiters.
+    fn idle_keys(&self, page: &Page<K>, now: u64, pinned: &Pinned) -> IdleKeys {
+        let time = page.time(now);
+        let words = || page.slots().iter().map(Slot::word);
+        let mut idle = IdleKeys::default();
+        // A request that fails with `Full` has made only this test on each page.
+        if words().any(|word| word.state() == State::Vacant || word.is_reclaimable(time)) {
+            self.end_waited(&self.shards[page.hash_range().shard], page, &self.ctx(now, pinned));
+            for word in words() {
+                // Without branches, as the kinds of slots are mixed at random.
+                let is_idle = word.is_idle(time);
+                idle.all += usize::from(is_idle);
+                idle.one_off += usize::from(is_idle & word.was_granted_once());
+            }
         }
-        has_idle
+        idle
+    }
+
+    /// Replaces a page. The hand moves on first, so that other threads evict from other pages meanwhile.
+    fn evict_from(&self, page: &Page<K>, evict: Evict, now: u64, pinned: &Pinned) {
+        self.capacity.move_hand(self.hash_after(page));
+        self.shards[page.hash_range().shard].replace(page, &self.ctx(now, pinned), evict);
+    }
+
+    /// Returns the first hash of the next page. After the last page, that is 0.
+    fn hash_after(&self, page: &Page<K>) -> u64 {
+        page.hash_range().last_hash(self.limits.shard_bits).wrapping_add(1)
     }
 }
 
@@ -75,10 +120,7 @@ mod tests {
         let table = LeaseTable::<u64>::builder().max_capacity(2).build().unwrap();
         let take = |key| table.try_acquire(&key, HolderId::mint(), Duration::from_secs(3_600));
         let engine = table.engine();
-        let finds_room = || {
-            let pinned = engine.pin();
-            engine.evict_idle(Hash::from_bits(0), &engine.ctx(engine.clock.now(), &pinned))
-        };
+        let finds_room = || engine.evict_idle(engine.clock.now());
         let _held = take(0).unwrap();
         drop(take(1).unwrap());
         table.shrink_to_fit();

@@ -167,7 +167,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 Ok(found) => return Ok(found),
                 Err(NoSlot::Crowded) => return Err(ResourceError::Crowded),
                 Err(NoSlot::Exhausted) => return Err(ResourceError::Exhausted),
-                Err(NoSlot::Full) if self.evict_idle(hash, ctx) => {}
+                Err(NoSlot::Full) if self.evict_idle(ctx.now) => {}
                 Err(NoSlot::Full) => {
                     return Err(ResourceError::Full { max_capacity: self.max_capacity });
                 }

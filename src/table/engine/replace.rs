@@ -44,6 +44,8 @@ pub(super) enum Evict {
     Stale,
     /// Also overdue sessions, rather than split the page for them. That takes the sink's lock, which a renewal must not.
     Overdue,
+    /// Also the idle keys that were granted only once, even if the page has room.
+    OneOff,
     /// All that are not held.
     Idle,
 }
@@ -195,6 +197,22 @@ impl<K: Clone> ReplacementPlan<K> {
         self.expired += self.overdue;
     }
 
+    /// Leaves the idle keys behind that were granted only once, however that lease has ended.
+    #[cold]
+    fn evict_one_off<S>(&mut self, page: &Page<K>, ctx: &Ctx<'_, K, S>) {
+        debug_assert!(!ctx.limits.binds, "sessions have a limit of their own");
+        let time = page.time(ctx.now);
+        for index in Indices(self.keep) {
+            let word = page.slot(index).word();
+            if word.was_granted_once() && word.is_idle(time) {
+                self.keep &= !(1 << index);
+                self.evicted += 1;
+                self.expired += u64::from(word.is_leased());
+            }
+        }
+        self.on_probation &= self.keep;
+    }
+
     /// Adds the reports of the expired leases that are left behind. The page must be frozen, so that they are final.
     pub(super) fn with_ends<S>(mut self, page: &Page<K>, ctx: &Ctx<'_, K, S>) -> Self {
         if self.expired > 0 && ctx.events.emits(EndCause::Expired) {
@@ -272,6 +290,9 @@ where
     /// Decides which slots are copied, by the retention and then by the admission policy.
     fn plan<S>(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>, evict: Evict) -> ReplacementPlan<K> {
         let mut plan = ReplacementPlan::of(page, ctx, evict);
+        if evict == Evict::OneOff {
+            plan.evict_one_off(page, ctx);
+        }
         if plan.is_nearly_full()
             && plan.on_probation != 0
             && !ctx.admission.admits(self.page_count())

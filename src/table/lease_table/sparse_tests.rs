@@ -160,7 +160,7 @@ fn a_rejected_request_replaces_no_page() {
         let before = (pages(&table), table.memory_bytes());
         let steps = steps_to_reject(&table, LIMIT..LIMIT + REQUESTS);
         assert_eq!((pages(&table), table.memory_bytes()), before);
-        // Each request scans its own page, and then all pages.
-        assert_eq!(steps, REQUESTS as usize * (1 + pages(&table)));
+        // Each request scans all pages once.
+        assert_eq!(steps, REQUESTS as usize * pages(&table));
     }
 }

@@ -47,6 +47,69 @@ fn a_nearly_full_table_finds_an_idle_resource_within_a_few_pages() {
     assert!(steps as u64 <= 15 * GRANTS, "{steps} steps for {GRANTS} grants");
 }
 
+/// Recurring keys fill 80% of the limit, and a tenth of the requests are for one-off keys. `request` makes one.
+/// Returns how many in a thousand of the recurring requests insert their key again.
+#[cfg(not(leasehold_tiny))]
+fn reinsertions_per_mille(table: &Table, limit: u64, request: &dyn Fn(u64)) -> u64 {
+    let recurring = limit * 8 / 10;
+    let mut rng = fastrand::Rng::with_seed(limit);
+    let mut one_off = recurring..;
+    let mut run = |rounds: u64| {
+        for _ in 0..rounds {
+            (0..9).for_each(|_| request(rng.u64(..recurring)));
+            request(one_off.next().unwrap());
+        }
+    };
+    let insertions = || table.stats().evictions + table.resource_count() as u64;
+    run(limit);
+    let before = insertions();
+    run(limit);
+    (insertions() - before - limit) * 1_000 / (9 * limit)
+}
+
+/// Tiny slots run out of stamps, so their keys are inserted again anyway.
+#[cfg(not(leasehold_tiny))]
+#[test]
+fn a_full_table_keeps_its_recurring_keys() {
+    for (limit, shards) in [(300, 8), (600, 256), (2_000, 8), (20_000, 8)] {
+        for builder in [builder(), builder().retention(TERM)] {
+            let table = builder.shards(shards).max_capacity(limit as usize).build().unwrap();
+            let request = |key| table.release(hold(&table, key)).unwrap();
+            let again = reinsertions_per_mille(&table, limit, &request);
+            assert!(again < 10, "{again} in 1,000 at a limit of {limit}");
+        }
+    }
+}
+
+#[cfg(not(leasehold_tiny))]
+#[test]
+fn a_full_table_evicts_one_off_keys_first_if_their_leases_expire() {
+    const LIMIT: u64 = 1_000;
+    let table = builder().retention(TERM).max_capacity(LIMIT as usize).build().unwrap();
+    let expire = |key| {
+        let lease = table.try_acquire(&key, HolderId::new(1).unwrap(), Duration::from_micros(5));
+        core::mem::forget(lease.unwrap());
+        table.clock().advance(Duration::from_micros(20));
+    };
+    let again = reinsertions_per_mille(&table, LIMIT, &expire);
+    assert!(again < 10, "{again} in 1,000");
+    table.clock().advance(TERM);
+    while table.sweep(usize::MAX).unwrap().more {}
+    assert_eq!(table.stats().expirations, 20 * LIMIT);
+}
+
+#[test]
+fn a_full_table_without_one_off_keys_evicts_recurring_ones_within_a_few_pages() {
+    const CAPACITY: u64 = 200 * SLOTS as u64;
+    let table =
+        builder().shards(4).retention(TERM).max_capacity(CAPACITY as usize).build().unwrap();
+    let use_twice = |key| (0..2).for_each(|_| table.release(hold(&table, key)).unwrap());
+    (0..CAPACITY).for_each(use_twice);
+    let steps = steps_of(|| use_twice(CAPACITY));
+    assert!(table.stats().evictions > 0);
+    assert!(steps <= 50, "{steps} steps");
+}
+
 #[test]
 fn a_sweep_schedules_a_bounded_number_of_pages_and_still_visits_the_oldest_first() {
     const KEYS: u64 = 10_000;

@@ -285,11 +285,23 @@ impl Word {
         self.0 & (CAUSE_MASK << TICK_SHIFT | STATE_MASK) == State::Vacant as u64
     }
 
-    /// Returns whether the key was granted exactly once, and released: the claim took stamp 1, and the grant stamp 2.
+    /// Returns whether the key was granted exactly once: the claim took stamp 1, and the grant stamp 2.
+    #[inline]
+    pub(crate) fn was_granted_once(self) -> bool {
+        self.stamp() == 2
+    }
+
+    /// Returns whether a full table may evict the key. An expired lease with waiters goes to the first of them instead.
+    #[inline]
+    pub(crate) fn is_idle(self, time: u64) -> bool {
+        (self.state() == State::Vacant) | (self.is_reclaimable(time) & !self.is_waited())
+    }
+
+    /// Returns whether the key was granted exactly once, and released.
     /// A lease that expired or was revoked does not count, because its holder may still ask why it ended.
     #[inline]
     pub(crate) fn is_on_probation(self) -> bool {
-        self.is_released() && self.stamp() == 2
+        self.is_released() && self.was_granted_once()
     }
 
     /// Returns whether there is a lease in the word, and the word is neither frozen nor waited.
