@@ -14,7 +14,9 @@ use std::task::{Wake, Waker};
 use std::thread;
 use std::time::Duration;
 
-use leasehold::{KeyedLock, KeyedRwLock, LeaseTable, LeasedMap, Leases, LockedMap, Sessions};
+use leasehold::{
+    AcquireAll, KeyedLock, KeyedRwLock, LeaseTable, LeasedMap, Leases, LockedMap, Sessions,
+};
 use libc::{c_int, clockid_t, timespec};
 use support::{RECLAIMED, TERM, Task, World};
 
@@ -86,8 +88,10 @@ fn boxed<G: Send + 'static, E>(result: Result<G, E>) -> Option<Guard> {
 fn for_each_that_makes_way(test: &dyn Fn(&str, Request<'_>)) {
     let me = Leases::<u64>::default().holder("me", HOUR);
     test("lease", &|limit| boxed(me.acquire(1).timeout(limit).wait()));
+    test("array", &|limit| boxed(me.acquire_array([2, 3]).relaxed_fifo().timeout(limit).wait()));
     let me = Leases::from(LeaseTable::<u64>::new()).holder("me", HOUR);
     test("lease in a table", &|limit| boxed(me.acquire(1).timeout(limit).wait()));
+    test("all", &|limit| boxed(me.acquire_all([2, 3]).relaxed_fifo().timeout(limit).wait()));
     let locks = KeyedLock::<u64>::new();
     test("lock", &|limit| boxed(locks.lock(1).timeout(limit).wait()));
     test("lock_all", &|limit| boxed(locks.lock_all([1, 2]).timeout(limit).wait()));
@@ -103,6 +107,10 @@ fn for_each_that_queues(test: &dyn Fn(&str, Request<'_>)) {
     test("acquire_all", &|limit| boxed(me.acquire_all([3, 4]).timeout(limit).wait()));
     test("permit", &|limit| boxed(me.permit(5, 1).timeout(limit).wait()));
     test("exclusive", &|limit| boxed(me.exclusive(6).timeout(limit).wait()));
+    let relaxed = |request: AcquireAll<u64>, limit| request.relaxed_fifo().timeout(limit);
+    test("awaited", &|limit| boxed(pollster::block_on(relaxed(me.acquire_all([7, 8]), limit))));
+    test("bounded", &|limit| boxed(relaxed(me.acquire_all([9]).max_waiters(999), limit).wait()));
+    test("exclusive_all", &|limit| boxed(relaxed(me.exclusive_all([10, 11]), limit).wait()));
     let locks = KeyedRwLock::<u64>::new();
     test("writer", &|limit| boxed(locks.write(1).timeout(limit).wait()));
 }
@@ -205,6 +213,22 @@ fn a_timed_wait_does_not_yield() {
 fn a_wait_does_not_sleep_if_that_could_outlast_its_timeout() {
     let limit = Duration::from_micros(60);
     for_each_kind(&|kind, request| assert_no_pauses(kind, &timeouts(request, limit)));
+}
+
+/// A preempted thread can miss its naps, so one call that has slept is enough.
+#[test]
+fn a_thread_naps_before_it_queues_by_default_or_with_relaxed_fifo() {
+    for_each_that_makes_way(&|kind, request| {
+        assert!(timeouts(request, 5 * MILLISECOND).iter().any(|it| it.sleeps > 0), "{kind}");
+    });
+}
+
+#[test]
+fn relaxed_fifo_applies_to_the_last_of_many_keys() {
+    let me = Leases::<u64>::default().holder("me", HOUR);
+    let _last = me.acquire(99).wait().unwrap();
+    let request = || me.acquire_all(0..100).relaxed_fifo().timeout(50 * MILLISECOND);
+    assert!((0..10).any(|_| Pauses::of(|| request().wait().unwrap_err()).sleeps > 0));
 }
 
 #[test]

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 
 use leasehold::clock::{Clock, ManualClock, TickRate};
 use leasehold::table::{LeaseTable, Revoke};
-use leasehold::{AcquireError, Leases};
+use leasehold::{AcquireAll, AcquireError, Leases};
 
 use crate::support::erased::{AnyHash, mix, on_clock};
+use crate::support::hazards::eventually;
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
 
 #[test]
@@ -126,6 +127,7 @@ fn random_subsets_are_no_deadlock() {
                         let wanted: Vec<u64> = (0..1 + below(4)).map(|_| below(keys)).collect();
                         let distinct: HashSet<u64> = wanted.iter().copied().collect();
                         let all = me.acquire_all(wanted);
+                        let all = if below(2) == 0 { all.relaxed_fifo() } else { all };
                         let granted = match below(4) {
                             // Dropped after a poll.
                             0 => {
@@ -158,13 +160,18 @@ fn random_subsets_are_no_deadlock() {
 /// With the real clock: a thread that waits keeps the leases that it has for far longer than their term.
 #[test]
 fn a_thread_keeps_its_leases_while_it_waits() {
+    keeps_its_leases_while_it_waits(|request| request);
+    keeps_its_leases_while_it_waits(AcquireAll::relaxed_fifo);
+}
+
+fn keeps_its_leases_while_it_waits(configure: fn(AcquireAll<u64>) -> AcquireAll<u64>) {
     let table = LeaseTable::<u64>::builder().shards(1).build().unwrap();
     let leases = Leases::from(table.clone());
     let last = leases.holder("ann", Duration::from_secs(600)).acquire(2).wait().unwrap();
     std::thread::scope(|scope| {
         let me = leases.holder("bob", Duration::from_millis(300));
         let waits = scope.spawn(move || {
-            let granted = me.acquire_all([1, 2]).wait().unwrap();
+            let granted = configure(me.acquire_all([1, 2])).wait().unwrap();
             granted.into_iter().all(|lease| lease.release().is_ok())
         });
         let give_up = Instant::now() + Duration::from_secs(60);
@@ -318,4 +325,87 @@ fn a_short_term_yields_valid_leases_or_an_error() {
         }
     });
     assert_eq!((granted[0], granted[6]), (false, true));
+}
+
+fn is_waited_for(world: &World, key: u64) -> bool {
+    world.leases.holdings().iter().any(|it| it.key == key && !it.waiting.is_empty())
+}
+
+#[test]
+fn relaxed_fifo_returns_leases_in_the_listed_order_or_none() {
+    for world in [World::new(), World::shared()] {
+        let me = world.holder("bob");
+        let leases = me.acquire_all((0..2_000).rev()).relaxed_fifo().wait().unwrap();
+        assert!(leases.iter().map(|lease| *lease.key()).eq((0..2_000).rev()));
+        drop(leases);
+
+        let _last = world.acquire("ann", 2);
+        for limit in [Duration::ZERO, Duration::from_nanos(1), Duration::from_millis(1)] {
+            let late = me.acquire_array([2, 1]).relaxed_fifo().timeout(limit).wait();
+            assert_eq!(late.unwrap_err(), AcquireError::TimedOut);
+            assert!(world.is_free(1) && !is_waited_for(&world, 2));
+        }
+        let rejected = me.acquire_array([1, 2]).relaxed_fifo().max_waiters(0).wait();
+        assert_eq!(rejected.unwrap_err(), AcquireError::QueueFull);
+    }
+}
+
+/// Each key is released within the timeout, but all of them together take longer.
+#[test]
+fn one_timeout_covers_all_keys_with_relaxed_fifo() {
+    let world = World::new();
+    let blockers = Vec::from_iter((0..20).map(|key| world.acquire("ann", key)));
+    let request = world.holder("bob").acquire_all(0..20).relaxed_fifo();
+    let waits = std::thread::spawn(|| request.timeout(Duration::from_millis(100)).wait());
+    for blocker in blockers {
+        std::thread::sleep(Duration::from_millis(20));
+        if waits.is_finished() {
+            break;
+        }
+        drop(blocker);
+    }
+    assert_eq!(waits.join().unwrap().unwrap_err(), AcquireError::TimedOut);
+}
+
+#[test]
+fn relaxed_fifo_starts_again_if_it_loses_a_lease_in_a_queue() {
+    for world in [World::new(), World::shared()] {
+        let last = world.acquire("ann", 2);
+        let request = world.holder("bob").acquire_array([2, 1]).relaxed_fifo();
+        let waits = std::thread::spawn(|| request.wait());
+        eventually("bob queues", || is_waited_for(&world, 2));
+        let mut other = Task::waiting(world.holder("cy").acquire(1));
+        drop(world.leases.revoke(1, Duration::ZERO));
+        let mut taken = None;
+        eventually("bob releases his first lease", || {
+            taken = other.run();
+            taken.is_some()
+        });
+        eventually("bob starts again", || is_waited_for(&world, 1));
+        drop((taken, last));
+        let leases = waits.join().unwrap().unwrap();
+        assert_eq!(leases.each_ref().map(|lease| *lease.key()), [2, 1]);
+        assert!(leases.iter().all(|lease| lease.check().is_ok()));
+    }
+}
+
+/// The second key takes a while to hash, which stands for a nap.
+#[test]
+fn relaxed_fifo_renews_or_replaces_a_lease_that_has_aged_outside_the_queue() {
+    for (pause, grants) in [(TERM / 2, 2), (RECLAIMED, 4)] {
+        let clock = ManualClock::new();
+        let own_clock = clock.clone();
+        let highest = AtomicU64::new(1);
+        let slow_hash = AnyHash::new(move |key| {
+            if highest.fetch_max(key, SeqCst) < key {
+                own_clock.advance(pause);
+            }
+            mix(key)
+        });
+        let table = on_clock(clock).hasher(slow_hash).sweep_by_hand().build().unwrap();
+        let leases = Leases::<u64>::with_distant_deadlines(&table, false);
+        let both = leases.holder("ann", TERM).acquire_array([1, 2]).relaxed_fifo().wait().unwrap();
+        assert!(both.iter().all(|lease| lease.remaining() >= TERM));
+        assert_eq!(leases.stats().grants, grants);
+    }
 }

@@ -211,6 +211,16 @@ impl<K: Key> Acquire<K> {
         }
     }
 
+    /// Continues a thread's request that the fast path has not completed, until it is time to queue. The caller polls a
+    /// request that is returned.
+    pub(super) fn wait_outside(start: Start<K>, spin: &mut Spin) -> ControlFlow<Granted<K>, Self> {
+        let mut request = Self::at(Stage::Done, Backoff::Never, false);
+        match request.dispatch(start, Caller::Thread(spin)) {
+            Dispatched::Ready(done) => ControlFlow::Break(done),
+            Dispatched::Queued | Dispatched::MustPoll => ControlFlow::Continue(request),
+        }
+    }
+
     /// Does the rest of a first poll that the fast path has not completed, with the limits that `configure` sets. A request
     /// that is returned has no waker until its next poll.
     #[inline(never)]

@@ -15,6 +15,7 @@ use super::lease::Lease;
 use crate::key::Key;
 use crate::leases::common::error::AcquireError;
 use crate::leases::state::HolderState;
+use crate::sync::convoy::Backoff;
 use crate::sync::std_arc::Arc;
 use crate::table::waiting::queues::MaxWaiters;
 
@@ -41,7 +42,8 @@ pub struct AcquireAll<K: Key = String> {
 }
 
 enum Stage<K: Key> {
-    Unsent,
+    /// The setting is for a thread. A task always queues at once.
+    Unsent(Backoff),
     /// The start has left this much to do.
     Sent(Composite<Vec<Lease<K>>>),
     /// The start has returned the result, or has panicked.
@@ -51,7 +53,7 @@ enum Stage<K: Key> {
 impl<K: Key> AcquireAll<K> {
     pub(super) fn new(holder: Arc<HolderState<K>>, keys: KeyOrder<K>) -> Self {
         let plan = Plan { keys, limit: None, max_waiters: MaxWaiters::UNBOUNDED, ask_other: None };
-        Self { holder, plan, stage: Stage::Unsent }
+        Self { holder, plan, stage: Stage::Unsent(Backoff::Never) }
     }
 
     pub(in crate::leases) fn with_requests(mut self, ask: Ask<K>) -> Self {
@@ -89,6 +91,41 @@ impl<K: Key> AcquireAll<K> {
         self
     }
 
+    /// Makes [`wait`](Self::wait) spin and sleep briefly before it queues for a held key, as
+    /// [`Acquire::wait`](crate::Acquire::wait) does.
+    ///
+    /// By default the request queues at once, so threads that loop on a few hot keys form a
+    /// [convoy](crate::docs::holding#convoys), in which each grant costs a context switch. This setting lets the queues drain.
+    /// In return, later requests can overtake this one until it queues. It never passes a queued request.
+    ///
+    /// The [`timeout`](Self::timeout) still covers all keys. The request holds its earlier leases while it waits. If it
+    /// loses one, it releases the others and starts again, and from then on queues at once.
+    ///
+    /// The setting has no effect:
+    ///
+    /// - on a request that is awaited, or was polled before;
+    /// - with [`max_waiters`](Self::max_waiters) or a zero timeout;
+    /// - on [`exclusive_all`](crate::Holder::exclusive_all), and on remote leases.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::Leases;
+    /// use std::time::Duration;
+    ///
+    /// let teller = Leases::new().holder("teller", Duration::from_secs(5));
+    /// let accounts = teller.acquire_all(["from", "to"]).relaxed_fifo().wait()?;
+    /// assert_eq!(accounts.len(), 2);
+    /// # Ok::<(), leasehold::AcquireError>(())
+    /// ```
+    #[doc(alias("convoy", "unfair"))]
+    pub fn relaxed_fifo(mut self) -> Self {
+        if let Stage::Unsent(backoff) = &mut self.stage {
+            *backoff = Backoff::Always;
+        }
+        self
+    }
+
     /// Blocks the thread until all leases are granted. In async code, await the request instead.
     ///
     /// # Errors
@@ -103,7 +140,10 @@ impl<K: Key> AcquireAll<K> {
         // First, as the time for the free keys counts too.
         let until = deadline_after(self.plan.limit);
         let mut rest = match self.stage {
-            Stage::Unsent => match self.plan.start(&self.holder) {
+            Stage::Unsent(Backoff::Always) if self.plan.may_wait_outside(&self.holder) => {
+                return self.plan.wait_relaxed(&self.holder, until);
+            }
+            Stage::Unsent(_) => match self.plan.start(&self.holder) {
                 Break(done) => return done,
                 Continue(rest) => Composite::from_boxed(rest),
             },
@@ -139,6 +179,11 @@ impl<K: Key, const N: usize> AcquireArray<K, N> {
     /// Bounds the waiters for each key, like [`AcquireAll::max_waiters`].
     pub fn max_waiters(self, limit: usize) -> Self {
         Self { all: self.all.max_waiters(limit), ..self }
+    }
+
+    /// Lets a thread wait briefly outside each queue, like [`AcquireAll::relaxed_fifo`].
+    pub fn relaxed_fifo(self) -> Self {
+        Self { all: self.all.relaxed_fifo(), ..self }
     }
 
     /// Blocks the thread until all leases are granted. In async code, await the request instead.
@@ -184,7 +229,7 @@ impl<K: Key> Future for AcquireAll<K> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Granted<K>> {
         let Self { holder, plan, stage } = self.get_mut();
-        if let Stage::Unsent = stage {
+        if let Stage::Unsent(_) = stage {
             *stage = Stage::Done;
             let plan = Plan { keys: plan.keys.take(), ..*plan };
             match plan.start(holder) {

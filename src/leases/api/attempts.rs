@@ -79,9 +79,7 @@ impl<K: Key> Plan<K> {
                 Continue(next) => return Continue(self.into_rest(holder, leases, Some(next))),
             }
         }
-        // The thread may have paused since a grant, or a lease may have been revoked.
-        let now = holder.time().now();
-        if !leases.iter().all(|lease| lease.tenure().is_fresh_at(now)) {
+        if !are_fresh(holder, &leases) {
             return Continue(self.into_rest(holder, leases, None));
         }
         self.keys.restore(&mut leases);
@@ -93,7 +91,7 @@ impl<K: Key> Plan<K> {
     /// Returns a request that makes attempts until one ends without losing a lease. The first continues from `leases`
     /// and `next`.
     #[inline(never)]
-    fn into_rest(
+    pub(super) fn into_rest(
         self,
         holder: &Arc<HolderState<K>>,
         mut leases: Vec<Lease<K>>,
@@ -207,8 +205,15 @@ impl<K: Key> Plan<K> {
     }
 }
 
+/// Returns whether each lease has a whole term left. The thread may have paused since a grant, or a lease may have been revoked.
+#[inline(always)]
+pub(super) fn are_fresh<K: Key>(holder: &HolderState<K>, leases: &[Lease<K>]) -> bool {
+    let now = holder.time().now();
+    leases.iter().all(|lease| lease.tenure().is_fresh_at(now))
+}
+
 /// Renews the leases. Returns `false` if one is lost, or if this was so slow that the first ones are about to expire.
-fn renew_in_time<K: Key>(holder: &HolderState<K>, leases: &mut [Lease<K>]) -> bool {
+pub(super) fn renew_in_time<K: Key>(holder: &HolderState<K>, leases: &mut [Lease<K>]) -> bool {
     let clock = holder.time();
     let too_late = clock.now().saturating_add(2 * holder.terms.third);
     leases.iter_mut().all(|lease| lease.renew().is_ok())
