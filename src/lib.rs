@@ -296,7 +296,7 @@ pub use sync::number_set::NumberSet;
 pub use sync::receive::RecvTimeoutError;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
-pub use sync::stall::{stall_after_loads, stall_before_discarding_lines};
+pub use sync::stall::{stall_after_loads, stall_before_purging_lines};
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
 pub use sync::waker_cell::modelled::WakerCellModel;
@@ -305,7 +305,7 @@ pub use sync::waker_cell::modelled::WakerCellModel;
 pub use table::store::directory::modelled::ShortcutModel;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
-pub use table::store::memory::modelled::{ArenaModel, PerThreadModel, Taken};
+pub use table::store::memory::modelled::{ArenaModel, PerThreadModel, TakenPage};
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
 pub use table::store::page::modelled::{Look, PageModel, Part};

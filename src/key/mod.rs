@@ -120,7 +120,7 @@ impl<K> KeyCell<K> {
         unsafe { core::mem::transmute_copy::<u64, K>(&bits) }
     }
 
-    /// Names the key's word if it can be peeked at. No thread reads any other key while its memory is discarded.
+    /// Names the key's word if it can be peeked at. No thread reads any other key while its memory is purged.
     pub(crate) fn name_word<'a>(&'a self, words: &mut Words<'a>)
     where
         K: 'static,

@@ -1,18 +1,18 @@
-//! The unused items of one allocation, in an atomic bitmap outside of them, so that their memory can be discarded.
+//! The unused items of one allocation, in an atomic bitmap outside of them, so that their memory can be purged.
 //!
 //! A free list cannot hold such items, as its links would become zeros. An item has one of four states:
 //!
-//! | state | `FREE` | `SETTLED` | next |
+//! | state | `dirty` bit | `purged` bit | next |
 //! |---|---|---|---|
-//! | outside | 0 | 0 | the shrinker [parks](Reserve::park) it |
-//! | parked | 1 | 0 | any thread [takes](Reserve::take) it, or the shrinker withholds it |
-//! | withheld | 0 | 1 | the shrinker [discards](Reserve::discard) its memory, and puts it back |
-//! | discarded | 1 | 1 | as for a parked one |
+//! | outside | 0 | 0 | the shrinker [puts](Reserve::put) it in, as dirty |
+//! | dirty | 1 | 0 | any thread [takes](Reserve::take) it, or the shrinker marks it as purging |
+//! | purging | 1 | 1 | the shrinker [purges](Reserve::purge) it. No thread can take it meanwhile |
+//! | purged | 0 | 1 | as for a dirty one |
 //!
-//! An OS page is discarded only while all items on it are withheld, so no thread takes one and writes to it meanwhile.
-//! The shrinker withholds one batch at a time. If it is lost in a fork, the bitmap shows that batch to the next one.
+//! An OS page is purged only while all items on it are purging, so no thread takes one and writes to it meanwhile.
+//! The shrinker marks one batch at a time. If it is lost in a fork, the next one takes that batch for dirty.
 //!
-//! There is at most one *shrinker* at a time, which the owner of the reserve ensures.
+//! There is at most one shrinker at a time, which the owner of the reserve ensures. `docs/internals/memory.md` has an overview.
 
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod tests;
@@ -27,66 +27,67 @@ use crate::sync::once_box::OnceBox;
 
 /// The number of items in a word of the bitmap.
 const GROUP: usize = 32;
-/// The shrinker withholds about so many bytes at a time, or one word's items. Each batch costs system calls.
+/// The shrinker marks about so many bytes at a time, or one word's items. Each batch costs system calls.
 const BATCH_BYTES: usize = 2 << 20;
 
-/// Acts on a run of items while they are withheld.
+/// Acts on a run of items while they are purging.
 type VisitRun<'a> = &'a dyn Fn(Range<usize>);
 
 /// A word of the bitmap: bit `n` of each field is for item `n` of the group.
 #[derive(Clone, Copy)]
 struct Group {
-    free: u32,
-    settled: u32,
+    dirty: u32,
+    purged: u32,
 }
 
 impl Group {
     #[inline]
     fn unpack(word: u64) -> Self {
-        Self { free: word as u32, settled: (word >> 32) as u32 }
+        Self { dirty: word as u32, purged: (word >> 32) as u32 }
     }
 
     #[inline]
     fn pack(self) -> u64 {
-        u64::from(self.settled) << 32 | u64::from(self.free)
+        u64::from(self.purged) << 32 | u64::from(self.dirty)
     }
 
     /// Returns the items that are not outside.
     #[inline]
     fn inside(self) -> u32 {
-        self.free | self.settled
+        self.dirty | self.purged
     }
 
+    /// Returns the items that a thread can take: those that are neither outside nor purging.
     #[inline]
-    fn discarded(self) -> u32 {
-        self.free & self.settled
+    fn available(self) -> u32 {
+        self.dirty ^ self.purged
     }
 
-    /// Returns the items that are parked, or that a lost shrinker withholds.
+    /// Returns the items that are purged, without those that are purging.
     #[inline]
-    fn pending(self) -> u32 {
-        self.free ^ self.settled
+    fn only_purged(self) -> u32 {
+        self.purged & !self.dirty
     }
 }
 
-/// It takes one word until the first item is parked.
+/// It takes one word until the first item is put in.
 #[derive(Default)]
 pub(crate) struct Reserve(OnceBox<Bitmap>);
 
 struct Bitmap {
     groups: Box<[AtomicU64]>,
-    /// The low half is an index of `groups` before which no item is free. The high half counts the shrinker's changes,
+    /// The low half is an index of `groups` before which no item is available. The high half counts the shrinker's changes,
     /// so that a thread that has found groups empty does not raise the index past an item that came meanwhile.
     first: AtomicU64,
 }
 
-/// The indices of the items that a thread has taken, in ascending order. There is at least one.
-pub(crate) struct Taken {
+/// The indices of some items of one group, in ascending order. [`Reserve::take`] returns at least one.
+pub(crate) struct ItemIndices {
     base: usize,
     bits: u32,
 }
 
-impl Iterator for Taken {
+impl Iterator for ItemIndices {
     type Item = usize;
 
     #[inline]
@@ -97,7 +98,7 @@ impl Iterator for Taken {
     }
 }
 
-impl DoubleEndedIterator for Taken {
+impl DoubleEndedIterator for ItemIndices {
     #[inline]
     fn next_back(&mut self) -> Option<usize> {
         let bit = self.bits.checked_ilog2()?;
@@ -110,7 +111,7 @@ impl Reserve {
     /// Takes up to `most` of the lowest items, and no more than 32. Each of their words may have become zero.
     ///
     /// Calls `collided` whenever another thread wins a race.
-    pub(crate) fn take(&self, most: usize, collided: &dyn Fn()) -> Option<Taken> {
+    pub(crate) fn take(&self, most: usize, collided: &dyn Fn()) -> Option<ItemIndices> {
         self.0.get()?.take(most, collided)
     }
 
@@ -123,19 +124,19 @@ impl Reserve {
             .is_some_and(|it| (it.first.load(Ordering::Relaxed) as u32 as usize) < it.groups.len())
     }
 
-    /// Returns whether an item that was parked since the last discard satisfies a condition.
+    /// Returns whether a dirty item satisfies a condition.
     #[inline]
-    pub(crate) fn any_pending(&self, condition: &dyn Fn(usize) -> bool) -> bool {
+    pub(crate) fn any_dirty(&self, condition: &dyn Fn(usize) -> bool) -> bool {
         let Some(bitmap) = self.0.get() else { return false };
         (0..bitmap.groups.len()).any(|at| {
-            let bits = bitmap.group(at).pending();
-            Taken { base: at * GROUP, bits }.any(condition)
+            let bits = bitmap.group(at).dirty;
+            ItemIndices { base: at * GROUP, bits }.any(condition)
         })
     }
 
     /// Adds an item that the shrinker owns. The allocation has `len` items.
     #[inline]
-    pub(crate) fn park(&self, index: usize, len: usize) {
+    pub(crate) fn put(&self, index: usize, len: usize) {
         let bitmap = self.0.get_or_init(|| Bitmap::new(len));
         // Release: hands over the item to `take`.
         bitmap.groups[index / GROUP].fetch_or(1 << (index % GROUP), Ordering::Release);
@@ -149,25 +150,15 @@ impl Reserve {
         (bitmap.group(index / GROUP).inside() >> (index % GROUP)) & 1 == 1
     }
 
-    /// Gives back the OS pages on which all items are in the reserve. Without newly parked items, it only reads.
+    /// Gives back the OS pages on which all items are in the reserve. Without a dirty item or a `visit`, it only reads.
+    ///
+    /// `visit` gets each run of items in the reserve, dirty or not, while no thread can take them.
     ///
     /// # Safety
     ///
     /// The caller is the shrinker. The conditions of [`os`](crate::mem::os) hold for each item in the reserve.
     #[inline]
-    pub(crate) unsafe fn discard(&self, items: Items, name_words: NameWords<'_, '_>) {
-        // SAFETY: by the contract.
-        unsafe { self.discard_and_visit(items, name_words, None) };
-    }
-
-    /// Like [`discard`](Self::discard). It also passes each run of items in the reserve to `visit`, newly parked or not,
-    /// while no thread can take them.
-    ///
-    /// # Safety
-    ///
-    /// As for `discard`.
-    #[inline]
-    pub(crate) unsafe fn discard_and_visit(
+    pub(crate) unsafe fn purge(
         &self,
         items: Items,
         name_words: NameWords<'_, '_>,
@@ -179,25 +170,25 @@ impl Reserve {
         let mut is_prepared = false;
         for start in (0..len).step_by(batch) {
             let batch = start..len.min(start + batch);
-            if visit.is_none() && batch.clone().all(|at| bitmap.group(at).pending() == 0) {
+            if visit.is_none() && batch.clone().all(|at| bitmap.group(at).dirty == 0) {
                 continue;
             }
             if !core::mem::replace(&mut is_prepared, true) {
                 items.prepare_purge();
             }
             // SAFETY: by the contract.
-            unsafe { bitmap.discard_batch(batch, items, name_words, visit) };
+            unsafe { bitmap.purge_batch(batch, items, name_words, visit) };
         }
     }
 
     /// Returns the bytes that were given back and not taken since.
     #[inline]
-    pub(crate) fn discarded_bytes(&self, items: Items) -> usize {
+    pub(crate) fn purged_bytes(&self, items: Items) -> usize {
         let Some(bitmap) = self.0.get() else { return 0 };
         let os_page = os_page();
         let mut bytes = 0;
-        let discarded = |at| bitmap.group(at).discarded();
-        for_each_run(0..bitmap.groups.len(), &discarded, &mut |run| {
+        let purged = |at| bitmap.group(at).only_purged();
+        for_each_run(0..bitmap.groups.len(), &purged, &mut |run| {
             bytes += items.os_pages(run, os_page).len();
         });
         bytes
@@ -221,11 +212,11 @@ impl Bitmap {
 
     #[inline]
     fn group(&self, at: usize) -> Group {
-        // Relaxed: a thread that acts on an item first takes or withholds it, or has exclusive access.
+        // Relaxed: a thread that acts on an item first takes or marks it, or has exclusive access.
         Group::unpack(self.groups[at].load(Ordering::Relaxed))
     }
 
-    fn take(&self, most: usize, collided: &dyn Fn()) -> Option<Taken> {
+    fn take(&self, most: usize, collided: &dyn Fn()) -> Option<ItemIndices> {
         debug_assert!(most > 0);
         // 1. Find out where to begin. Acquire: pairs with `lower_first`, so that the search sees what it announced.
         let first = self.first.load(Ordering::Acquire);
@@ -249,22 +240,22 @@ impl Bitmap {
             let _ =
                 self.first.compare_exchange(first, raised, Ordering::Relaxed, Ordering::Relaxed);
         }
-        if bits == 0 { None } else { Some(Taken { base: at * GROUP, bits }) }
+        if bits == 0 { None } else { Some(ItemIndices { base: at * GROUP, bits }) }
     }
 
     /// Takes up to `most` items of a group, and returns their bits.
     fn take_from(&self, at: usize, most: usize, collided: &dyn Fn()) -> u32 {
         let mut seen = self.group(at);
-        while seen.free != 0 {
-            let mut left = seen.free;
+        while seen.available() != 0 {
+            let mut left = seen.available();
             let mut count = 0;
             while left != 0 && count < most {
                 left &= left - 1;
                 count += 1;
             }
-            let bits = seen.free & !left;
-            let next = Group { free: left, settled: seen.settled & !bits };
-            // Acquire: pairs with `park` and `discard_batch`, so that the caller's writes follow the zeros. Relaxed on
+            let bits = seen.available() & !left;
+            let next = Group { dirty: seen.dirty & !bits, purged: seen.purged & !bits };
+            // Acquire: pairs with `put` and `purge_batch`, so that the caller's writes follow the zeros. Relaxed on
             // failure: nothing was taken.
             match self.groups[at].compare_exchange(
                 seen.pack(),
@@ -280,7 +271,7 @@ impl Bitmap {
         0
     }
 
-    /// Announces that a group has free items.
+    /// Announces that a group has available items.
     #[inline]
     fn lower_first(&self, at: usize) {
         let lowered = |first: u64| {
@@ -291,55 +282,56 @@ impl Bitmap {
         let _ = self.first.cas_loop(Ordering::Release, Ordering::Relaxed, lowered);
     }
 
-    /// Discards the OS pages of the pending items in some groups.
+    /// Purges the OS pages of the dirty items in some groups.
     ///
     /// # Safety
     ///
-    /// As for [`Reserve::discard`].
+    /// As for [`Reserve::purge`].
     #[inline]
-    unsafe fn discard_batch(
+    unsafe fn purge_batch(
         &self,
         batch: Range<usize>,
         items: Items,
         name_words: NameWords<'_, '_>,
         visit: Option<VisitRun<'_>>,
     ) {
-        // 1. Withhold the batch, and the neighbours that can share an OS page with it.
+        // 1. Mark the batch as purging, with the neighbours that can share an OS page with it.
         let margin = (os_page() - 1).div_ceil(items.item_bytes).div_ceil(GROUP);
-        let held = batch.start.saturating_sub(margin)..self.groups.len().min(batch.end + margin);
-        let withhold = |word| Some(Group { free: 0, settled: Group::unpack(word).inside() }.pack());
-        let mut before = Vec::with_capacity(held.len());
-        for word in &self.groups[held.clone()] {
-            // Relaxed, both: shrinkers have parked these items, and come one after the other.
+        let marked = batch.start.saturating_sub(margin)..self.groups.len().min(batch.end + margin);
+        let mark = |word| {
+            let inside = Group::unpack(word).inside();
+            Some(Group { dirty: inside, purged: inside }.pack())
+        };
+        let mut before = Vec::with_capacity(marked.len());
+        for word in &self.groups[marked.clone()] {
+            // Relaxed, both: shrinkers have put these items in, and come one after the other.
             let (Ok(found) | Err(found)) =
-                word.cas_loop(Ordering::Relaxed, Ordering::Relaxed, withhold);
+                word.cas_loop(Ordering::Relaxed, Ordering::Relaxed, mark);
             before.push(Group::unpack(found));
         }
-        let before = |at: usize| before[at - held.start];
+        let before = |at: usize| before[at - marked.start];
 
-        // 2. Visit each run, and discard it if it has a pending item.
+        // 2. Visit each run, and purge it if it has a dirty item.
         let mut is_done = true;
-        for_each_run(held.clone(), &|at| before(at).inside(), &mut |run| {
+        for_each_run(marked.clone(), &|at| before(at).inside(), &mut |run| {
             if let Some(visit) = visit {
                 visit(run.clone());
             }
-            let is_pending =
-                |index: usize| (before(index / GROUP).pending() >> (index % GROUP)) & 1 == 1;
-            if run.clone().any(is_pending) {
+            let is_dirty = |index: usize| (before(index / GROUP).dirty >> (index % GROUP)) & 1 == 1;
+            if run.clone().any(is_dirty) {
                 // SAFETY: by the contract, and as no thread can take these items.
                 is_done &= unsafe { items.purge(run, name_words) };
             }
         });
 
-        // 3. Put all back. The neighbours may have OS pages that this batch did not cover, so they stay as they were.
-        for at in held.clone() {
-            let free = before(at).inside();
-            let settled =
-                if is_done && batch.contains(&at) { free } else { before(at).discarded() };
-            // Release: pairs with `take_from`. No other thread changes a group without free items.
-            self.groups[at].store(Group { free, settled }.pack(), Ordering::Release);
+        // 3. Make all available again. The neighbours may have OS pages that this batch did not cover, so they stay as they were.
+        for at in marked.clone() {
+            let dirty = if is_done && batch.contains(&at) { 0 } else { before(at).dirty };
+            let purged = before(at).inside() & !dirty;
+            // Release: pairs with `take_from`. No other thread changes a group without available items.
+            self.groups[at].store(Group { dirty, purged }.pack(), Ordering::Release);
         }
-        self.lower_first(held.start);
+        self.lower_first(marked.start);
     }
 }
 

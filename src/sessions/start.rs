@@ -15,7 +15,7 @@ use crate::key::hasher::DefaultHashBuilder;
 use crate::key::into_key::IntoKey;
 use crate::sync::panics;
 use crate::table::engine::bound::claim::{self, NotClaimed};
-use crate::table::engine::bound::patience::Patience;
+use crate::table::engine::bound::short_wait::ShortWait;
 use crate::table::engine::bound::{NotBound, Phase, Wanted};
 use crate::table::engine::find::Known;
 use crate::table::store::hash::Hash;
@@ -66,7 +66,7 @@ pub(super) fn try_start<K: Key, V: Send + 'static>(
     ticks: u64,
 ) -> Result<Token, Rejected> {
     shared.outbox.published.yield_if_behind();
-    let mut patience = Patience::default();
+    let mut wait = ShortWait::default();
     loop {
         let pinned = shared.table.engine.pin();
         match shared.table.claim(hash, key, ticks, &pinned) {
@@ -80,7 +80,7 @@ pub(super) fn try_start<K: Key, V: Send + 'static>(
             Err(NotClaimed::Busy) => {}
         }
         drop(pinned);
-        explain(shared, hash, key, &mut patience)?;
+        explain(shared, hash, key, &mut wait)?;
     }
 }
 
@@ -94,9 +94,9 @@ pub(super) fn start_reserved<K: Key, V: Send + 'static>(
     let table = &shared.table;
     let pinned = table.engine.pin();
     let mut claim = table.resume(lease, &pinned)?;
-    let mut patience = Patience::default();
+    let mut wait = ShortWait::default();
     while !claim.reserve_room() {
-        if table.room.full().is_some_and(|before| table.is_full_since(before, &mut patience)) {
+        if table.room.full().is_some_and(|before| table.is_full_since(before, &mut wait)) {
             return Some(Err(Rejected::Full));
         }
     }
@@ -126,7 +126,7 @@ fn explain<K, V, Q>(
     shared: &Shared<K, V>,
     hash: Hash,
     key: &Q,
-    patience: &mut Patience,
+    wait: &mut ShortWait,
 ) -> Result<(), Rejected>
 where
     K: Key + Borrow<Q>,
@@ -138,7 +138,7 @@ where
     // This also ends the key's lease if that has expired.
     match table.ticks_left((hash, key), Wanted::Session) {
         Ok(left) | Err(NotBound::Reserved(left)) => Err(Rejected::Held(left)),
-        Err(_) if before.is_some_and(|it| table.is_full_since(it, patience)) => Err(Rejected::Full),
+        Err(_) if before.is_some_and(|it| table.is_full_since(it, wait)) => Err(Rejected::Full),
         Err(_) => Ok(()),
     }
 }
@@ -187,8 +187,8 @@ impl<'a, K: Key, V: Send + 'static> Upsert<'a, K, V> {
         for<'k> &'k Q: IntoKey<K>,
     {
         let table = &shared.table;
-        let mut for_binding = Patience::default();
-        let mut for_room = Patience::default();
+        let mut for_binding = ShortWait::default();
+        let mut for_room = ShortWait::default();
         loop {
             let renewed = shared
                 .borrow(at, Wanted::Value, |seen, _, pinned| table.try_renew(seen, ticks, pinned));
@@ -215,7 +215,7 @@ impl<'a, K: Key, V: Send + 'static> Upsert<'a, K, V> {
         shared: &'a Shared<K, V>,
         (hash, key): (Hash, &Q),
         ticks: u64,
-        patience: &mut Patience,
+        wait: &mut ShortWait,
     ) -> Result<Option<Self>, Rejected>
     where
         K: Borrow<Q>,
@@ -231,7 +231,7 @@ impl<'a, K: Key, V: Send + 'static> Upsert<'a, K, V> {
             Ok(claim) => claim,
             Err(NotClaimed::Crowded) => return Err(Rejected::Crowded),
             Err(NotClaimed::Busy) => {
-                return match explain(shared, hash, key, patience) {
+                return match explain(shared, hash, key, wait) {
                     Ok(()) | Err(Rejected::Held(_)) => Ok(None),
                     Err(why) => Err(why),
                 };

@@ -1,11 +1,11 @@
 //! The word that says who may use a cell.
 //!
 //! ```text
-//!        revive       offer              borrow
-//!  Dormant ⇄ Owned ──────────▶ Idle(token) ⇄ Borrowed(thread) ⟲ hand over
-//!     shrink   ▲                  │    give back   │
-//!              └──────────────────┴────────────────┘
-//!                                end
+//!           take         offer              borrow
+//!  In reserve ⇄ Owned ──────────▶ Idle(token) ⇄ Borrowed(thread) ⟲ hand over
+//!            put  ▲                  │    give back   │
+//!                 └──────────────────┴────────────────┘
+//!                                   end
 //! ```
 //!
 //! | state | word | the value belongs to |
@@ -13,7 +13,7 @@
 //! | idle | the session's token, with bit 0 clear | nobody |
 //! | borrowed | the thread's mark, `BUSY`, and perhaps `WAITED` | that thread |
 //! | owned | `BUSY` and `ENDED`, with a link while the cell is free | an inserter, the last borrower, the outbox or a free list |
-//! | dormant | zero, which is no token | nobody: the rest of the cell may have been discarded |
+//! | in reserve | zero, which is no token | nobody: the rest of the cell may have been purged |
 //!
 //! A table never repeats a token. So a thread that found a session long ago cannot borrow the cell from a later one, and
 //! a borrower needs no second lookup.
@@ -34,8 +34,8 @@ const WAITED: u64 = 2;
 /// The cell has no session.
 const ENDED: u64 = 4;
 const LINK_SHIFT: u32 = 3;
-/// The whole word of a cell whose memory may be discarded. That leaves the word as it is.
-const DORMANT: u64 = 0;
+/// The whole word of a cell whose memory may be purged. That leaves the word as it is.
+const IN_RESERVE: u64 = 0;
 
 /// A value of a [`CellState`].
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -61,12 +61,12 @@ impl Snapshot {
     }
 
     pub(super) fn is_idle(self) -> bool {
-        self.0 & BUSY == 0 && !self.is_dormant()
+        self.0 & BUSY == 0 && !self.is_in_reserve()
     }
 
     #[inline(always)]
-    pub(super) fn is_dormant(self) -> bool {
-        self.0 == DORMANT
+    pub(super) fn is_in_reserve(self) -> bool {
+        self.0 == IN_RESERVE
     }
 
     pub(super) fn is_borrowed(self) -> bool {
@@ -184,21 +184,21 @@ impl CellState {
         self.load().0 >> LINK_SHIFT
     }
 
-    /// Makes an empty cell that the caller owns dormant.
+    /// Prepares an empty cell that the caller owns for the reserve.
     #[inline]
-    pub(super) fn make_dormant(&self) {
+    pub(super) fn enter_reserve(&self) {
         // Relaxed: the reserve releases the cell to its next owner.
-        self.0.store(DORMANT, Ordering::Relaxed);
+        self.0.store(IN_RESERVE, Ordering::Relaxed);
     }
 
-    /// Makes a dormant cell owned, once its content is valid again.
+    /// Makes a cell from the reserve owned, once its content is valid again.
     #[inline]
-    pub(super) fn revive(&self) {
+    pub(super) fn leave_reserve(&self) {
         // Relaxed: a thread with a stale id acts on neither word.
         self.0.store(BUSY | ENDED, Ordering::Relaxed);
     }
 
-    /// Names the word to a simulated discard.
+    /// Names the word to a simulated purge.
     #[inline]
     pub(super) fn name_word<'a>(&'a self, words: &mut Words<'a>) {
         words.atomic(&self.0);

@@ -22,7 +22,7 @@ const INLINE_MAX: usize = 72;
 #[repr(C)]
 struct Layered<T> {
     state: CellState,
-    /// It is initialised unless the cell is dormant. Zeros need not be a `None`.
+    /// It is initialised unless the cell is in a reserve. Zeros need not be a `None`.
     content: UnsafeCell<MaybeUninit<Option<T>>>,
 }
 
@@ -104,12 +104,12 @@ impl<'a, V> Cell<'a, V> {
         }
     }
 
-    /// Makes a dormant cell empty and owned. Threads with a stale id may be reading its state word.
+    /// Makes a cell from a reserve empty and owned. Threads with a stale id may be reading its state word.
     ///
     /// # Safety
     ///
     /// The caller has taken the cell from its reserve.
-    unsafe fn revive(self) {
+    unsafe fn reinitialise(self) {
         // SAFETY: as in `value`. The old content may be invalid, and is not read.
         unsafe {
             if Values::<V>::IS_BOXED {
@@ -118,16 +118,16 @@ impl<'a, V> Cell<'a, V> {
                 self.start.cast::<Inline<V>>().as_ref().content().write(None);
             }
         }
-        self.state().revive();
+        self.state().leave_reserve();
     }
 
-    /// Zeroes the content, as a discard would.
+    /// Zeroes the content, as a purge would.
     ///
     /// # Safety
     ///
-    /// The cell is dormant, and the caller withholds it.
+    /// The caller has marked the cell as purging.
     unsafe fn zero_content(self) {
-        // SAFETY: as in `revive`.
+        // SAFETY: as in `reinitialise`.
         unsafe {
             if Values::<V>::IS_BOXED {
                 self.start.cast::<Boxed<V>>().as_ref().content().write_bytes(0, 1);
@@ -183,8 +183,8 @@ impl<V> Values<V> {
 
     #[cold]
     fn allocate_new(&self) -> Cell<'_, V> {
-        if let Some(revived) = self.revive() {
-            return revived;
+        if let Some(cell) = self.take_from_reserve() {
+            return cell;
         }
         let mut run = self.cells.grow();
         let first = run.next().expect("a run has a cell");
@@ -199,16 +199,16 @@ impl<V> Values<V> {
         }
     }
 
-    /// Revives a run of dormant cells, if there are any. Returns the first, and frees the others.
-    fn revive(&self) -> Option<Cell<'_, V>> {
-        let mut run = self.cells.take_dormant()?;
+    /// Takes a run of cells from the reserves, if they have any. Returns the first, and frees the others.
+    fn take_from_reserve(&self) -> Option<Cell<'_, V>> {
+        let mut run = self.cells.take_from_reserve()?;
         // SAFETY: a reserve has only ids of `allocate`, and this thread has taken these.
         unsafe {
             let first = self.cell(run.next()?);
-            first.revive();
+            first.reinitialise();
             // In reverse, as in `allocate_new`.
             while let Some(id) = run.next_back() {
-                self.cell(id).revive();
+                self.cell(id).reinitialise();
                 self.cells.recycle(id);
             }
             Some(first)
@@ -263,7 +263,7 @@ impl<V> Values<V> {
     /// Gives the memory of the free cells back to the OS. About `count` cells have a value. It runs no destructor.
     pub(super) fn shrink<'a>(&'a self, count: u64, budget: &WaitBudget) {
         let name_content = |id, words: &mut Words<'a>| {
-            // SAFETY: a discard names only dormant cells, and stores its zeros while it withholds them.
+            // SAFETY: a purge names a cell and stores its zeros only while that is purging.
             words.other(move || unsafe { self.cell(id).zero_content() });
         };
         // SAFETY: only an owner or a borrower accesses a value, and `free` has taken that of a free cell.
@@ -298,8 +298,8 @@ impl<V> Drop for Values<V> {
         for id in self.cells.all() {
             // SAFETY: every cell that was used has a state word.
             let cell = unsafe { self.cell(id) };
-            // A dormant cell has no valid content, and a write would make its memory resident again.
-            if cell.state().load().is_dormant() {
+            // A cell in a reserve has no valid content, and a write would make its memory resident again.
+            if cell.state().load().is_in_reserve() {
                 continue;
             }
             // SAFETY: the other cells are initialised, and `self` is borrowed mutably.
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn dormant_cells_come_back_lowest_first_before_the_arena_grows() {
+    fn purged_cells_come_back_lowest_first_before_the_arena_grows() {
         let values = Values::new(2);
         let mut ids = allocate_all(&values, CELLS);
         let peak = values.bytes(0);
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn parallel_bursts_take_no_new_cells_while_there_are_dormant_ones() {
+    fn parallel_bursts_take_no_new_cells_while_there_are_purged_ones() {
         let values = Values::new(2);
         give_back(&values, allocate_all(&values, CELLS));
         for _ in 0..10 {

@@ -1,4 +1,4 @@
-//! Stalls a thread of a loom model at a chosen load, or before a discard.
+//! Stalls a thread of a loom model at a chosen load, or before a purge.
 //!
 //! Loom changes schedules from their ends, so it can take minutes to try a preemption early in a long model.
 
@@ -12,7 +12,7 @@ struct Stall {
 std::thread_local! {
     /// Not loom's thread-local: all threads of a model share this one.
     static STALL: Cell<Option<Stall>> = const { Cell::new(None) };
-    static BEFORE_DISCARD: Cell<Option<Box<dyn FnOnce()>>> = const { Cell::new(None) };
+    static BEFORE_PURGE: Cell<Option<Box<dyn FnOnce()>>> = const { Cell::new(None) };
 }
 
 /// Lets `loads` atomic loads pass, and calls `wait` right after the next one. Replaces an earlier request.
@@ -20,14 +20,14 @@ pub fn stall_after_loads(loads: usize, wait: Box<dyn FnOnce()>) {
     STALL.set(Some(Stall { loads_left: loads, wait }));
 }
 
-/// Calls `wait` when a shrinker has next found lines of an index empty, and is about to discard them. Replaces an earlier
+/// Calls `wait` when a shrinker has next found lines of an index empty, and is about to purge them. Replaces an earlier
 /// request.
-pub fn stall_before_discarding_lines(wait: Box<dyn FnOnce()>) {
-    BEFORE_DISCARD.set(Some(wait));
+pub fn stall_before_purging_lines(wait: Box<dyn FnOnce()>) {
+    BEFORE_PURGE.set(Some(wait));
 }
 
-pub(crate) fn before_discarding_lines() {
-    if let Some(wait) = BEFORE_DISCARD.take() {
+pub(crate) fn before_purging_lines() {
+    if let Some(wait) = BEFORE_PURGE.take() {
         wait();
     }
 }

@@ -99,23 +99,23 @@ impl<K: Key, S: BuildHasher, C> LeaseTable<K, S, C> {
             ))
     }
 
-    /// Parks the spare pages, as a shrinker does. Returns whether `page` is parked now.
+    /// Puts the spare pages in the reserves, as a shrinker does. Returns whether `page` is there now.
     #[doc(hidden)]
-    pub fn park_spare_pages(&self, page: usize) -> bool
+    pub fn put_spare_pages_in_reserve(&self, page: usize) -> bool
     where
         C: crate::clock::Clock,
     {
-        self.engine.shrinker().park();
-        ChunkMap::new(&self.engine.arena.0).is_parked(page)
+        self.engine.shrinker().put_spare_in_reserve();
+        ChunkMap::new(&self.engine.arena.0).is_in_reserve(page)
     }
 
-    /// Discards the parked pages, as a shrinker does.
+    /// Purges the pages in the reserves, as a shrinker does.
     #[doc(hidden)]
-    pub fn discard_parked_pages(&self)
+    pub fn purge_reserves(&self)
     where
         C: crate::clock::Clock,
     {
-        self.engine.shrinker().discard();
+        self.engine.shrinker().purge();
     }
 
     /// Uses up the ticks of a key's page, so that the page must restart before its next life.

@@ -63,7 +63,7 @@ impl Timers {
     /// Makes sure that the standing timer fires at a tick or before. Its waker sees what the caller has published with
     /// sequential consistency.
     #[inline(always)]
-    pub(crate) fn standing_by(&self, tick: u64) {
+    pub(crate) fn fire_standing_by(&self, tick: u64) {
         // SeqCst: if this misses the reset in `fire`, the waker's fence comes after the caller's publication.
         if tick < self.standing.0.load(Ordering::SeqCst) {
             self.advance_standing(tick);
@@ -132,7 +132,7 @@ impl Timers {
         if let Some(waker) = self.standing.1.get().filter(|_| is_due()) {
             // Relaxed: the fence follows.
             self.standing.0.store(u64::MAX, Ordering::Relaxed);
-            // SeqCst: pairs with the load in `standing_by`.
+            // SeqCst: pairs with the load in `fire_standing_by`.
             fence(Ordering::SeqCst);
             drop(WakeOnDrop::new(waker.clone()));
         }
@@ -170,7 +170,7 @@ mod tests {
         alarm.sleep_until(u64::MAX);
         timers.lower_standing(10);
         assert!(alarm.is_set());
-        timers.standing_by(20);
+        timers.fire_standing_by(20);
         assert!(!alarm.is_set());
         assert_eq!(timers.next(), 10);
     }

@@ -38,7 +38,7 @@ fn survivors_keep_their_keys_waiters_and_deadlines() {
 
 /// Nobody asks for these keys, so only a scan of the index can end their leases.
 #[test]
-fn hung_leases_without_waiters_expire_beside_and_on_discarded_lines() {
+fn hung_leases_without_waiters_expire_beside_and_on_purged_lines() {
     const SURVIVORS: u64 = 50;
     let world = World::new();
     let holder = world.holder("ann");

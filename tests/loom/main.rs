@@ -3,7 +3,6 @@
 
 mod claims;
 mod clock;
-mod dormant_cells;
 mod ends;
 mod events;
 mod fence;
@@ -18,6 +17,7 @@ mod mirror;
 mod owned;
 mod permits;
 mod pool;
+mod purged_cells;
 mod reads;
 mod registry;
 mod runner;

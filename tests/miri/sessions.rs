@@ -51,7 +51,7 @@ fn an_expiry_delivers_the_value_and_admits_a_waiter() {
     });
 }
 
-/// Each thread revives the cells that the other has zeroed. Zeros are an invalid `String`.
+/// Each thread reuses the cells that the other has zeroed. Zeros are an invalid `String`.
 #[test]
 fn threads_shrink_beside_their_inserts() {
     let sessions = Sessions::<String, String>::new();

@@ -65,7 +65,7 @@ fn the_os_gets_what_the_table_stops_counting_and_the_drop_touches_none_of_it() {
     );
 }
 
-/// The burst and the call are within a sweep, so all pages stay listed and no chunk can be discarded.
+/// The burst and the call are within a sweep, so all pages stay listed and no chunk can be purged.
 #[test]
 fn a_shrink_that_must_keep_a_chunk_leaves_its_unused_pages_untouched() {
     own_process!();

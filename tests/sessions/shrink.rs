@@ -58,7 +58,7 @@ fn assert_each_value_comes_out_once<const WORDS: usize>() {
     burst(&sessions, |id| id, value);
     sessions.shrink_to_fit();
 
-    // The drop meets dormant cells, and some that were revived with their run, but not used.
+    // The drop meets purged cells, and some that were reused with their run, but not used.
     let later = BURST..BURST + 3_501;
     for id in later.clone() {
         let was_empty = sessions.upsert(&id, DAY, |found| found.replace(value(id)).is_none());
@@ -72,7 +72,7 @@ fn assert_each_value_comes_out_once<const WORDS: usize>() {
 }
 
 #[test]
-fn inv_69_a_discarded_cell_has_no_value_for_an_insert_or_the_drop() {
+fn inv_69_a_purged_cell_has_no_value_for_an_insert_or_the_drop() {
     assert_each_value_comes_out_once::<1>();
     // This one is boxed.
     assert_each_value_comes_out_once::<16>();

@@ -1,7 +1,14 @@
 //! Until when a timer renews a lease. It takes no lock, so a paused worker cannot hold that timer up.
 //!
-//! An event may race with a later call of its task. So each call stores a different limit. The event reads the limit,
-//! checks that its wait has not ended, and lowers the limit by CAS. That fails if the task has asked again.
+//! Two parties change the limit:
+//!
+//! - The lease's task *sets* it whenever it asks for renewals, as in `renew_for` or at the start of a wait.
+//! - The thread that wakes the task from that wait *lowers* it, in `renew_once_more`. So the lease of a task that was
+//!   woken and never runs expires.
+//!
+//! That thread may be late, and must not lower the limit of the task's next wait. So each wait sets a different limit.
+//! The waking thread reads the limit, checks that the wait has not ended, and lowers the limit by CAS. That fails if the
+//! task has set it again.
 
 use crate::mem::os::simulated::Words;
 use crate::sync::atomic::{AtomicU64, Ordering};
@@ -28,8 +35,8 @@ impl RenewalPlan {
         // Relaxed: any read-modify-write gives each caller its own number.
         let number = self.requests.fetch_add(1, Ordering::Relaxed);
         let limit = tick.min(u64::MAX - u64::from(number));
-        // Release: an event that reads this limit finds that earlier waits have ended. It is a swap, as loom does not order
-        // a store after a racing CAS.
+        // Release: a waking thread that reads this limit finds that earlier waits have ended. It is a swap, as loom does not
+        // order a store after a racing CAS.
         self.limit.swap(limit, Ordering::Release);
     }
 
@@ -48,7 +55,7 @@ impl RenewalPlan {
         self.limit() == 0 && self.requests.load(Ordering::Relaxed) == 0
     }
 
-    /// Names the limit for a simulated discard.
+    /// Names the limit for a simulated purge.
     #[inline]
     pub(crate) fn name_limit<'a>(&'a self, words: &mut Words<'a>) {
         words.atomic(&self.limit);

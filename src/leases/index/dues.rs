@@ -284,7 +284,7 @@ impl Dues {
     ///
     /// The lines stay empty until this returns.
     #[inline]
-    pub(super) unsafe fn discard(&self, lines: Range<usize>) {
+    pub(super) unsafe fn purge(&self, lines: Range<usize>) {
         let items = Items::of(&self.lines);
         // SAFETY: a due is an atomic, and zero is `NEVER`. A scan, or a lease that has just lost its cell, may still write
         // one. But no lease needs a scan of an empty line, so nothing depends on whether that write lasts.

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! The top only rises, and no level between the first and the top becomes active again. A shrinker *pauses* growth while
-//! it discards the memory of the inactive levels.
+//! it purges the memory of the inactive levels.
 
 use super::upkeep::Upkeep;
 use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
@@ -51,7 +51,7 @@ impl Levels {
         self.0 & Self::IS_PAUSED != 0
     }
 
-    /// Returns whether a level has not been active since a shrinker began its record of discarded OS pages.
+    /// Returns whether a level has not been active since a shrinker began its record of purged OS pages.
     #[inline]
     pub(super) fn is_dormant(self, level: usize) -> bool {
         self.0 & Self::dormant_bit(level) != 0
@@ -118,7 +118,7 @@ impl LevelWord {
     fn change(&self, transition: &dyn Fn(Levels) -> Levels) {
         let Self(word) = self;
         let next = |bits| Some(transition(Levels(bits)).0);
-        // SeqCst: publishes the new level, the marks or the end of a discard, and pairs with `get`. Relaxed on failure.
+        // SeqCst: publishes the new level, the marks or the end of a purge, and pairs with `get`. Relaxed on failure.
         let _ = word.cas_loop(Ordering::SeqCst, Ordering::Relaxed, next);
         seq_cst();
     }

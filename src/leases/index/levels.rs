@@ -28,8 +28,8 @@ use super::key_hash::{Counted, KeyHash};
 use super::level::{Batch, IS_SMALL, LINES, Level};
 use super::level_word::{LevelWord, Levels};
 use super::line::{Classes, Line, capacity};
-use super::os_pages::{Discarded, OsPages};
-use super::survey::{GRANTS_PER_SAMPLE, Survey, Verdict};
+use super::os_pages::{OsPages, Purged};
+use super::survey::{GRANTS_PER_SAMPLE, Survey};
 use super::upkeep::{Upkeep, UpkeepFlag};
 use crate::counters::measures::Measures;
 use crate::counters::stripes::Stripes;
@@ -85,7 +85,7 @@ struct Returns {
     flag: UpkeepFlag,
     survey: Survey,
     /// For each upper level, what a shrinker has given back. It holds only while the level is dormant.
-    discarded: [Discarded; LINES.len() - 1],
+    purged: [Purged; LINES.len() - 1],
 }
 
 // SAFETY: the pointers stand for references to values that are `Sync`, and for boxes of atomics.
@@ -555,7 +555,7 @@ impl Index {
         for (number, level) in levels[..=top].iter_mut().enumerate() {
             *level = self.level(number);
         }
-        if self.returns.survey.sample(&levels[..=top], &upkeep) == Verdict::Return {
+        if self.returns.survey.sample(&levels[..=top], &upkeep) {
             self.return_to_first(&upkeep);
         }
     }
@@ -591,12 +591,12 @@ impl Index {
         let levels = self.levels();
         for number in 1..=levels.top() {
             let lines = &self.level(number).lines;
-            let discarded = &self.returns.discarded[number - 1];
+            let purged = &self.returns.purged[number - 1];
             let if_dormant = levels.is_dormant(number).then(|| OsPages::of(lines));
             for step in 0..lines.len() / LINES[0] {
                 let at = position + step * LINES[0];
-                // A discarded line is empty, and reading it would cost a page fault.
-                if if_dormant.is_some_and(|pages| discarded.contains(pages.page_of(at))) {
+                // A purged line is empty, and reading it would cost a page fault.
+                if if_dormant.is_some_and(|pages| purged.contains(pages.page_of(at))) {
                     continue;
                 }
                 let line = &lines[at];
@@ -684,7 +684,7 @@ impl Index {
     #[inline(always)]
     pub(crate) fn scan_dues_at(&self, tick: u64) {
         // SAFETY: by the contract of `new`.
-        unsafe { self.timers.as_ref() }.standing_by(tick);
+        unsafe { self.timers.as_ref() }.fire_standing_by(tick);
     }
 
     /// Visits the taken cells that may be due, in batches. An occupant that needs a later scan must ask for it again.

@@ -158,7 +158,7 @@ impl Line {
         bits == 0
     }
 
-    /// Names the words in use, for a simulated discard. That panics where the kernel would erase a cell or a count.
+    /// Names the words in use, for a simulated purge. That panics where the kernel would erase a cell or a count.
     #[inline]
     pub(super) fn name_words<'a>(&'a self, words: &mut Words<'a>) {
         let cells = self.cells().iter().map(|cell| (cell, 0));
@@ -168,7 +168,7 @@ impl Line {
                 let bits = word.fetch_or(0, Ordering::Relaxed);
                 assert!(
                     bits & !may_go == 0,
-                    "a request has written to a line that is being discarded"
+                    "a request has written to a line that is being purged"
                 );
             });
             words.atomic(word);

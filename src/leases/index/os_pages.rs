@@ -50,29 +50,15 @@ impl<'a> OsPages<'a> {
         &self.lines[self.positions(page..page + 1)]
     }
 
-    /// Visits each longest run of pages that `is_in` accepts.
-    #[inline]
-    pub(super) fn for_each_run(
-        self,
-        is_in: &dyn Fn(usize) -> bool,
-        visit: &mut dyn FnMut(Range<usize>),
-    ) {
-        let mut next = 0;
-        while let Some(start) = (next..self.len()).find(|page| is_in(*page)) {
-            next = (start + 1..self.len()).find(|page| !is_in(*page)).unwrap_or(self.len());
-            visit(start..next);
-        }
-    }
-
     /// Gives back some consecutive pages. Returns `false` if the OS has kept them.
     ///
     /// # Safety
     ///
     /// Their lines are empty, and no thread writes to them before this returns.
     #[inline]
-    pub(super) unsafe fn discard(self, pages: Range<usize>) -> bool {
+    pub(super) unsafe fn purge(self, pages: Range<usize>) -> bool {
         #[cfg(leasehold_loom)]
-        crate::sync::stall::before_discarding_lines();
+        crate::sync::stall::before_purging_lines();
         let items = Items::of(self.lines);
         // SAFETY: a line consists of atomics. An empty one is all zeros but for its marks, and a request that misses a mark
         // only reads more lines. The contract excludes writes.
@@ -82,9 +68,9 @@ impl<'a> OsPages<'a> {
 
 /// A flag for each OS page of a level. Only a thread that holds the upkeep flag changes them or relies on them.
 #[derive(Default)]
-pub(super) struct Discarded(OnceBox<Box<[Hint]>>);
+pub(super) struct Purged(OnceBox<Box<[Hint]>>);
 
-impl Discarded {
+impl Purged {
     #[inline]
     pub(super) fn contains(&self, page: usize) -> bool {
         // Relaxed: the upkeep flag orders all its holders, and other readers only compute a metric.

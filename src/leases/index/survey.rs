@@ -18,12 +18,6 @@ pub(super) const FEW_KEYS: usize = LINES[0];
 /// By so many keys may consecutive samples exceed their share of [`FEW_KEYS`] by chance.
 const TOLERANCE: usize = if IS_SMALL { 1 } else { 16 };
 
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Verdict {
-    Stay,
-    Return,
-}
-
 #[derive(Default)]
 pub(super) struct Survey {
     /// The number of the next sample.
@@ -33,8 +27,8 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    /// Takes the next sample of some levels, from the first to the top.
-    pub(super) fn sample(&self, levels: &[&Level], _: &Upkeep<'_>) -> Verdict {
+    /// Takes the next sample of some levels, from the first to the top. Returns whether that completes the survey.
+    pub(super) fn sample(&self, levels: &[&Level], _: &Upkeep<'_>) -> bool {
         let top_lines = LINES[levels.len() - 1];
         let samples = MAX_SAMPLES.min(top_lines / LINES_PER_SAMPLE);
         // Spreading the lines makes a survey touch every page, so that no recheck takes hundreds of page faults.
@@ -51,16 +45,16 @@ impl Survey {
                 if keys > share + TOLERANCE {
                     // Stop at once, so that a busy index pays for few lines.
                     self.continue_at(0, 0);
-                    return Verdict::Stay;
+                    return false;
                 }
             }
         }
         if number + 1 < samples {
             self.continue_at(number + 1, keys.saturating_sub(share));
-            return Verdict::Stay;
+            return false;
         }
         self.continue_at(0, 0);
-        Verdict::Return
+        true
     }
 
     fn continue_at(&self, next: usize, excess: usize) {

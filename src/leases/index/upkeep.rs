@@ -9,7 +9,7 @@
 //! - A *sample* counts the keys in some lines, to find out whether the burst has ended.
 //! - A *return* sets every mark, and then sends new requests to the first level.
 //! - A *recheck* reads the upper levels for one line, and clears the marks that no remaining lease needs.
-//! - A *shrink* makes a return and all rechecks at once, and discards the empty memory of the inactive levels.
+//! - A *shrink* makes a return and all rechecks at once, and purges the empty memory of the inactive levels.
 //!
 //! If a recheck overlapped a return, it could clear a mark that the return has just set, and a held key could be granted
 //! again. This flag keeps them apart. A request that finds it taken skips the work, so a paused owner blocks nobody and

@@ -1,6 +1,6 @@
 //! Gives back the memory of a `Leases` after a burst, and measures what it uses.
 //!
-//! No trait object reaches this code, so only the programs that call it compile it.
+//! `docs/internals/memory.md` has an overview. No trait object reaches this code, so only the programs that call it compile it.
 
 use core::alloc::Layout;
 
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn later_bursts_reuse_the_parked_slots() {
+    fn later_bursts_reuse_the_slots_in_the_reserves() {
         let leases = Leases::<u64>::default();
         let holder = leases.holder("ann", Duration::from_secs(3_600));
         for _ in 0..3 {

@@ -7,6 +7,9 @@
 //!            └──── begin, for another: fence and confirm ───┘
 //! ```
 //!
+//! A use for another address takes the steps of [any hazard pointer](super): it stores the address with a fence, and then
+//! *confirms* it with a load. A use of the same address skips both, as that has been announced ever since.
+//!
 //! The lowest bit is set while it is active. That bit changes without a fence, so each scan [chooses](Idle) whether it
 //! relies on it. A use that every scan must find [always fences](StickyHazard::try_take).
 
@@ -54,7 +57,7 @@ impl StickyHazard {
             return false;
         }
         self.0.protect(active);
-        // SeqCst: step 3 of the reader. Any value will do, as the caller validates what it reads afterwards.
+        // SeqCst: confirms the address. Any value will do, as the caller validates what it reads afterwards.
         witness.load(Ordering::SeqCst);
         true
     }

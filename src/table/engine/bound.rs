@@ -16,9 +16,9 @@
 
 pub(crate) mod claim;
 pub(crate) mod fast_path;
-pub(crate) mod patience;
 pub(crate) mod room;
 pub(crate) mod scan;
+pub(crate) mod short_wait;
 
 use core::hash::BuildHasher;
 

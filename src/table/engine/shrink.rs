@@ -1,13 +1,13 @@
 //! Gives a table's unused memory back to the OS, and counts what it keeps.
 //!
 //! 1. [Merge](super::merge) sparse pages, from the smallest ranges up, and evict idle keys.
-//! 2. [Park](crate::table::store::memory::arena::release) the spare pages.
+//! 2. Put the spare pages [in the reserves](crate::table::store::memory::arena::release).
 //! 3. Move the pages in use to the memory that was allocated first, as the OS takes only whole pages of its own.
-//! 4. Take the parked pages off the stack of due pages, and [trim the sweeper's schedule](schedule).
-//! 5. Discard the parked pages, and those that were never used.
+//! 4. Take the pages in the reserves off the stack of due pages, and [trim the sweeper's schedule](schedule).
+//! 5. Purge those pages, and the ones that were never used.
 //!
-//! One thread at a time does this. It has two pages or one batch of spare ones in hand, so a stall or a panic withholds
-//! little, and a later call continues from whatever it has left.
+//! One thread at a time does this. It has two pages or one batch of spare ones in hand, so a stall or a panic holds
+//! back little, and a later call continues from whatever it has left. `docs/internals/memory.md` has an overview.
 
 #[cfg(any(leasehold_loom, leasehold_shuttle))]
 mod modelled;
@@ -119,24 +119,24 @@ impl<K: Key> Shrinker<'_, K> {
 
         let is_worthwhile = IS_SUPPORTED && self.has_much_to_spare();
         if is_worthwhile {
-            // 2. Park.
+            // 2. Fill the reserves.
             let mut chunks = ChunkMap::new(self.arena);
-            self.arena.park_spare(&mut chunks, self.stripes);
-            // 3. Move, and park the memory that this frees.
+            self.arena.put_spare_in_reserve(&mut chunks, self.stripes);
+            // 3. Move, and add the memory that this frees.
             if self.move_pages_down(&mut chunks) {
                 self.drop_stale_keys();
-                self.arena.park_spare(&mut chunks, self.stripes);
+                self.arena.put_spare_in_reserve(&mut chunks, self.stripes);
             }
         }
 
         // 4. Unlist, and trim.
         self.trim_schedule(budget);
 
-        // 5. Discard. The copies may have added a chunk, which is resident as a whole if it is a huge page.
+        // 5. Purge. The copies may have added a chunk, which is resident as a whole if it is a huge page.
         if is_worthwhile || (IS_SUPPORTED && self.arena.bytes() > allocated) {
-            self.arena.park_fresh();
+            self.arena.put_fresh_in_reserve();
             // SAFETY: this thread has the turn.
-            unsafe { self.arena.discard() };
+            unsafe { self.arena.purge() };
         }
     }
 
@@ -202,7 +202,7 @@ impl<K: Key> Shrinker<'_, K> {
         shard.rewrite(shard.directory.page(range.prefix, &pinned), None, &self.ctx(&pinned));
     }
 
-    /// Copies the pages in use into parked ones that were allocated before. Returns whether it has moved any.
+    /// Copies the pages in use into ones from the reserves that were allocated before. Returns whether it has moved any.
     fn move_pages_down(&self, chunks: &mut ChunkMap<'_, K>) -> bool {
         // The slack keeps the next call from moving pages again that were replaced in between.
         let rank_max = self.pages_in_use() + self.pages_in_use() / 8;

@@ -241,7 +241,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         for _ in 0..at_most {
             // SAFETY: the pages belong to this table, which `self` keeps.
             let Some((page, tick)) = (unsafe { unscheduled.next(now) }) else { break };
-            swept.filed += 1;
+            swept.scheduled += 1;
             match tick {
                 None => {}
                 Some(tick) if tick <= now => due.push((tick, page.hash_range())),

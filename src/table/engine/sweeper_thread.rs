@@ -18,17 +18,21 @@ use crate::threads::fork::NoFork;
 use crate::threads::shared_thread::Job;
 use crate::timers::{TimeDriver, Timebase};
 
+/// A tick that has passed. The sweeper still sleeps for one interval before it.
+const DUE_ALREADY: u64 = 0;
+
 impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Job for Engine<K, S, C> {
     fn run(&self) -> Option<Duration> {
         self.time.run(&|| {
             let next = match self.sweep(self.time.sweeper.budget()) {
                 Ok(swept) if swept.more => return None,
-                Ok(swept) if swept.pages == 0 && swept.delivered == 0 && swept.filed == 0 => {
+                // The sweep has visited no page, delivered no report and scheduled no page. Sleep until something is due.
+                Ok(swept) if swept.pages == 0 && swept.delivered == 0 && swept.scheduled == 0 => {
                     swept.next_tick
                 }
                 // After a busy sweep, the thread sleeps for one interval only. More work is likely, and the threads that
                 // bring it need not wake a thread that wakes by itself. The same if another thread is sweeping manually.
-                _ => Some(0),
+                _ => Some(DUE_ALREADY),
             };
             let has_work = || {
                 !self.due_pages.is_empty()
@@ -87,7 +91,6 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
 
     /// Restores the sweeper's state in a child process that was forked in the middle of a sweep: the thread that had
     /// the state does not exist there. Starts with an empty schedule, and puts every page on the stack of due pages.
-    /// The scan of the index runs again too.
     #[cold]
     fn replace_lost_sweep(&self) {
         // A shrinker of this process borrows the state only under this guard.
@@ -100,7 +103,8 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
         drop(state);
         drop(no_fork);
         let now = self.clock.now();
-        self.time.timers.standing_by(now);
+        // The standing timer is that of the index, whose scan must run again too.
+        self.time.timers.fire_standing_by(now);
         let _ = self.for_each_page(&mut |page, _| {
             // Raised first: a page whose due tick is early enough already would not be put on the stack.
             page.due.visit();

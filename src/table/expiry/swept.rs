@@ -51,7 +51,7 @@ pub struct Swept {
     /// The tick of the clock at which the next sweep is due.
     pub(crate) next_tick: Option<u64>,
     /// The number of pages that were taken from the stack of due pages.
-    pub(crate) filed: usize,
+    pub(crate) scheduled: usize,
 }
 
 /// The error of [`LeaseTable::sweep`](crate::table::LeaseTable::sweep) if another thread is sweeping the table.

@@ -143,7 +143,7 @@ fn a_sweep_opens_the_half_of_a_split_behind_an_unfinished_merge() {
     assert_eq!(table.stats().expirations, 1);
 }
 
-/// Without the sweeper's state, the shrinker cannot take the parked pages off the stack. So it must not zero their links.
+/// Without the sweeper's state, the shrinker cannot take the spare pages off the stack. So it must not zero their links.
 #[test]
 fn listed_pages_wait_for_a_later_call_while_a_sweep_is_stuck() {
     let clock = ManualClock::new();

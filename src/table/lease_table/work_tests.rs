@@ -122,7 +122,7 @@ fn a_sweep_schedules_a_bounded_number_of_pages_and_still_visits_the_oldest_first
     table.clock().advance(TERM + Duration::from_secs(1));
     loop {
         let swept = table.engine().sweep(1).unwrap();
-        assert!(swept.more && swept.filed <= CHORES, "{swept:?}");
+        assert!(swept.more && swept.scheduled <= CHORES, "{swept:?}");
         if swept.expired > 0 {
             break;
         }
@@ -156,7 +156,7 @@ fn tables_of_threads_that_run_one_after_another_have_different_seeds() {
 fn the_schedule_of_a_page_that_was_split_long_ago_costs_one_visit() {
     let table = builder().shards(1).build().unwrap();
     hold(&table, 0);
-    assert_eq!(table.sweep(1).unwrap().filed, 1);
+    assert_eq!(table.sweep(1).unwrap().scheduled, 1);
     for key in 1..200 * SLOTS as u64 {
         hold(&table, key);
     }
@@ -173,7 +173,7 @@ fn the_schedule_of_a_page_whose_split_is_unfinished_finishes_it() {
     for key in (0..).filter(is_upper).take(SLOTS) {
         hold(&table, key);
     }
-    assert_eq!(table.sweep(1).unwrap().filed, 1);
+    assert_eq!(table.sweep(1).unwrap().scheduled, 1);
     let pinned = engine.pin();
     let page = engine.page(Hash::from_bits(0), &pinned);
     engine.shards[0].split_halfway(page, &engine.ctx(engine.clock.now(), &pinned));

@@ -347,7 +347,7 @@ impl<K> Page<K> {
         self.top.store(0, Ordering::Relaxed);
     }
 
-    /// Names the words that other threads may read while the page's memory is discarded.
+    /// Names the words that other threads may read while the page's memory is purged.
     pub(crate) fn name_words<'a>(&'a self, words: &mut Words<'a>)
     where
         K: 'static,
@@ -649,7 +649,7 @@ impl<K> Page<K> {
         // Relaxed: ordered by the load of the floor before it, and by the caller's CAS after it.
         let range = self.hash_range.load(Ordering::Relaxed);
         let has_hash = HashRange::packed_contains(range, hash.below_shard(shard_bits), shard_bits);
-        // A discarded page may look open, and as if it had the range of a whole shard. But no life has the floor 0.
+        // A purged page may look open, and as if it had the range of a whole shard. But no life has the floor 0.
         let is_open = floor.wrapping_sub(1) < DRAFT - 1;
         if !is_open || !seen.is_ready() || !has_hash {
             return None;

@@ -370,7 +370,7 @@ impl<K> Slot<K> {
         );
     }
 
-    /// Names the words that other threads may read while the slot's memory is discarded.
+    /// Names the words that other threads may read while the slot's memory is purged.
     pub(crate) fn name_words<'a>(&'a self, words: &mut Words<'a>)
     where
         K: 'static,

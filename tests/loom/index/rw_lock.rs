@@ -253,7 +253,7 @@ fn two_readers_on_different_levels() {
     });
 }
 
-/// The lock has its own path to a cell, which must also announce its claim before the lines are discarded.
+/// The lock has its own path to a cell, which must also announce its claim before the lines are purged.
 #[test]
 fn a_reader_against_a_shrink() {
     fence_hazard_pointers();

@@ -1,4 +1,4 @@
-//! Models of `shrink_to_fit`. A simulated discard panics if it would erase a cell or a count, and loom checks its write to
+//! Models of `shrink_to_fit`. A simulated purge panics if it would erase a cell or a count, and loom checks its write to
 //! the value of a roster slot.
 
 use std::cell::Cell;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use leasehold::{
     DirectoryModel, Holder, Lease, fence_hazard_pointers, stall_after_loads,
-    stall_before_discarding_lines,
+    stall_before_purging_lines,
 };
 use loom::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use loom::sync::mpsc;
@@ -109,16 +109,16 @@ impl<T: 'static> Stepped<T> {
     /// It finishes once its level is active again, so a lost write would not make it back off.
     fn finish_across_shrink(self: &Rc<Self>, world: &World, loads: usize) -> T {
         let stepped = self.clone();
-        stall_before_discarding_lines(Box::new(move || stepped.advance(loads)));
+        stall_before_purging_lines(Box::new(move || stepped.advance(loads)));
         world.leases.shrink_to_fit();
-        stall_before_discarding_lines(Box::new(|| ()));
+        stall_before_purging_lines(Box::new(|| ()));
         world.leases.grow_index();
         self.finish()
     }
 }
 
-/// The loads that a request makes within a discard: from its last step before a write to its first one after it.
-const LOADS_IN_DISCARD: [usize; 3] = [0, 2, 4];
+/// The loads that a request makes within a purge: from its last step before a write to its first one after it.
+const LOADS_IN_PURGE: [usize; 3] = [0, 2, 4];
 
 /// Runs a model with 0, 1, 2 and more loads before its stall, until it returns that there was none.
 fn for_each_stall(model: impl Fn(usize) -> bool + Clone + Send + Sync + 'static) {
@@ -134,7 +134,7 @@ type Prepared = (Holder<u64>, Vec<Lease<u64>>);
 
 /// Stalls a request of a holder at each load.
 fn stalled_request(prepare: fn(&World) -> Prepared) {
-    for in_discard in LOADS_IN_DISCARD {
+    for in_purge in LOADS_IN_PURGE {
         for_each_stall(move |loads| {
             let world = World::new();
             let (bob, _others) = prepare(&world);
@@ -142,7 +142,7 @@ fn stalled_request(prepare: fn(&World) -> Prepared) {
             let request = Stepped::start(loads, move || bob.acquire(1).wait().unwrap());
             // The other leases may be too many for the shrinker's own return.
             world.leases.return_index();
-            let _lease = request.finish_across_shrink(&world, in_discard);
+            let _lease = request.finish_across_shrink(&world, in_purge);
             world.assert_stays_held();
             request.has_stalled
         });
@@ -170,7 +170,7 @@ fn a_request_with_a_stacked_slot_stalls_during_a_shrink() {
 }
 
 #[test]
-fn a_request_with_a_parked_slot_stalls_during_a_shrink() {
+fn a_request_with_a_slot_from_a_reserve_stalls_during_a_shrink() {
     stalled_request(|world| {
         let holder = world.holder_with_slots(4);
         world.leases.shrink_to_fit();
@@ -181,14 +181,14 @@ fn a_request_with_a_parked_slot_stalls_during_a_shrink() {
 /// This request finds its line full, and so has ended its claim by the time it raises its count.
 #[test]
 fn a_count_without_a_claim_stalls_during_a_shrink() {
-    for in_discard in LOADS_IN_DISCARD {
+    for in_purge in LOADS_IN_PURGE {
         for_each_stall(move |loads| {
             let world = World::after_burst();
             let crowd = [world.take(2), world.take(3)];
             let bob = world.holder("bob");
             let request = Stepped::start(loads, move || bob.acquire(1).wait().unwrap());
             drop(crowd);
-            let _lease = request.finish_across_shrink(&world, in_discard);
+            let _lease = request.finish_across_shrink(&world, in_purge);
             world.assert_stays_held();
             request.has_stalled
         });
@@ -220,13 +220,13 @@ fn a_vetoed_request_stalls_during_a_shrink() {
     }
 }
 
-/// Stalls a request for a parked slot at each load, while `meanwhile` runs. Returns whether the holder ever got lanes.
-fn splits_while_unparking(meanwhile: fn(&World, &Holder<u64>, &mut Vec<Lease<u64>>)) -> bool {
+/// Stalls a request for a slot in a reserve at each load, while `meanwhile` runs. Returns whether the holder ever got lanes.
+fn splits_at_a_reserve(meanwhile: fn(&World, &Holder<u64>, &mut Vec<Lease<u64>>)) -> bool {
     let has_split = Arc::new(atomic::AtomicBool::new(false));
     let report = has_split.clone();
     for_each_stall(move |loads| {
         let world = World::new();
-        // Slots 4 to 7 share a word of a reserve. Slot 5 becomes loose and is reused, and slots 6 and 7 are parked.
+        // Slots 4 to 7 share a word of a reserve. Slot 5 becomes loose and is reused, and slots 6 and 7 are in a reserve.
         let (bob, mut leases) = with_leases(world.holder("bob"), 8);
         leases.truncate(5);
         leases.push(bob.acquire(10).wait().unwrap());
@@ -246,14 +246,14 @@ fn splits_while_unparking(meanwhile: fn(&World, &Holder<u64>, &mut Vec<Lease<u64
 
 /// Otherwise the threads of later bursts would share one roster, until a chance collision added lanes and their memory.
 #[test]
-fn requests_that_race_for_a_parked_slot_split_their_holder() {
-    assert!(splits_while_unparking(|_, bob, leases| leases.push(bob.acquire(11).wait().unwrap())));
+fn requests_that_race_for_a_reserve_split_their_holder() {
+    assert!(splits_at_a_reserve(|_, bob, leases| leases.push(bob.acquire(11).wait().unwrap())));
 }
 
 #[test]
 fn a_request_races_a_shrinker_for_a_reserve() {
-    splits_while_unparking(|world, _, leases| {
-        // Slot 3 becomes loose, and slot 4 is parked.
+    splits_at_a_reserve(|world, _, leases| {
+        // Slot 3 becomes loose, and slot 4 is in a reserve.
         leases.drain(3..5);
         world.leases.shrink_to_fit();
     });
@@ -277,7 +277,7 @@ fn a_shrinker_stalls_during_a_growth_and_a_grant() {
     });
 }
 
-/// The roster has a slot that was never handed out. Either a request adds it, or the shrinker parks it.
+/// The roster has a slot that was never handed out. Either a request adds it, or the shrinker puts it in the reserve.
 #[test]
 fn a_shrinker_stalls_while_a_roster_grows() {
     for_each_stall(|loads| {
@@ -363,14 +363,14 @@ fn a_new_growth_and_a_grant_against_a_shrink() {
             other.take(1)
         };
         let (_lease, ()) = outcomes.race_two(grow_and_take, world.shrinker());
-        // The record of discarded lines must not hide the lease from the next recheck.
+        // The record of purged lines must not hide the lease from the next recheck.
         world.leases.shrink_to_fit();
         world.assert_stays_held();
         outcomes.reach("found");
     });
 }
 
-/// A shrink discards the dues of empty lines, also while a scan writes them. It must never lose that of a lease.
+/// A shrink purges the dues of empty lines, also while a scan writes them. It must never lose that of a lease.
 #[test]
 fn a_lease_expires_after_a_shrink_beside_its_grant_and_a_scan() {
     explore(2, &["reclaimed"], |outcomes| {
@@ -405,7 +405,7 @@ fn two_shrinks_keep_a_lease_above() {
     });
 }
 
-/// The requests take slots from the stack or the reserve, and free them, while the shrinker parks and discards.
+/// The requests take slots from the stack or the reserve, and free them, while the shrinker fills and purges the reserve.
 #[test]
 fn slots_are_reused_during_a_shrink() {
     explore(2, &["held"], |outcomes| {

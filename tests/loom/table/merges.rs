@@ -50,8 +50,8 @@ impl Scene {
     /// Asserts that the table has exactly these leases, also after its retired pages were used again.
     fn assert_leases(&self, leases: &[(u64, Grant)]) {
         self.table.forget_last_peek();
-        self.table.park_spare_pages(0);
-        self.table.discard_parked_pages();
+        self.table.put_spare_pages_in_reserve(0);
+        self.table.purge_reserves();
         for (key, grant) in leases {
             assert_eq!(self.table.inspect(key).map(|lease| lease.token), Some(grant.token()));
             assert!(self.table.try_acquire(key, holder(3), TERM).is_err(), "a second holder");

@@ -5,7 +5,6 @@
 //! outcomes were reached. Run with `RUSTFLAGS="--cfg leasehold_loom"`, in release.
 
 mod by_key;
-mod discards;
 mod drafts;
 mod frozen;
 mod hand_overs;
@@ -17,6 +16,7 @@ mod new_keys;
 mod orphans;
 mod page_lives;
 mod pages;
+mod purges;
 mod restarts;
 mod reuse;
 mod shared_thread;

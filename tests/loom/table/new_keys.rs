@@ -8,7 +8,7 @@ use leasehold::clock::ManualClock;
 use leasehold::table::Grant;
 use loom::thread;
 
-use super::discards::{FLOOR_ONLY, discard};
+use super::purges::{FLOOR_ONLY, purge};
 use crate::support::{Peek, Racer, TERM, Table, explore, holder, keys_at, table};
 
 /// An insertion without a pin has fewer loads than this.
@@ -84,17 +84,17 @@ fn new_key_against_another_life() {
 
 /// A page of zeros looks open and empty, and has the range of the whole shard.
 #[test]
-fn new_key_against_a_discard() {
-    fn replace_and_discard(table: &Table, zeroing: Zeroing) {
+fn new_key_against_a_purge() {
+    fn replace_and_purge(table: &Table, zeroing: Zeroing) {
         let page = table.place_of(&0).page;
         table.evict_beside(&0);
-        discard(table, page, zeroing);
+        purge(table, page, zeroing);
     }
     let [key, _] = neighbours();
-    stall_insertion(key, with_a_neighbour, |table| replace_and_discard(table, Zeroing::ALL));
-    stall_insertion(key, with_a_neighbour, |table| replace_and_discard(table, FLOOR_ONLY));
+    stall_insertion(key, with_a_neighbour, |table| replace_and_purge(table, Zeroing::ALL));
+    stall_insertion(key, with_a_neighbour, |table| replace_and_purge(table, FLOOR_ONLY));
     stall_insertion(key, with_a_neighbour, |table| {
-        replace_and_discard(table, Zeroing::ALL);
+        replace_and_purge(table, Zeroing::ALL);
         table.evict_beside(&0);
     });
 }

@@ -2,7 +2,7 @@
 //!
 //! The models run for a first peek and for a repeated one, with an integer and with a key that needs a linked peek.
 //! Every execution restarts the page: during the stall, or else once the hazard pointer that held it back has moved.
-//! They also run with a shrinker in place of the wear, which discards the page and may leave it as zeros.
+//! They also run with a shrinker in place of the wear, which purges the page and may leave it as zeros.
 
 use std::borrow::Borrow;
 use std::cell::Cell;
@@ -18,7 +18,7 @@ use leasehold::table::{Causes, LeaseGuard, LeaseTable, Revoke, TryAcquireError};
 use leasehold::{IntoKey, Leases, Token, Zeroing};
 use loom::thread;
 
-use super::discards::{FLOOR_ONLY, SLOTS_ONLY, discard};
+use super::purges::{FLOOR_ONLY, SLOTS_ONLY, purge};
 use crate::owned::Owning;
 use crate::stalls::at_each_load;
 use crate::support::{
@@ -52,9 +52,9 @@ enum Before {
 enum Fate {
     /// It wears out, restarts, and is used again.
     Worn,
-    /// A shrinker discards it, and it is used again.
-    Revived,
-    /// A shrinker discards it, and these words become zeros.
+    /// A shrinker purges it, and it is used again.
+    Reused,
+    /// A shrinker purges it, and these words become zeros.
     Zeroed(Zeroing),
 }
 
@@ -63,16 +63,16 @@ impl Fate {
     fn befall<K: AnyKey>(self, table: &Table<K>, key: K, first: usize) -> bool {
         let zeroing = match self {
             Self::Worn => return restart(table, key, first),
-            Self::Revived => Zeroing::ALL,
+            Self::Reused => Zeroing::ALL,
             Self::Zeroed(zeroing) => zeroing,
         };
         table.evict_beside(&key);
-        let is_discarded = discard(table, first, zeroing);
-        if is_discarded && matches!(self, Self::Revived) {
+        let is_purged = purge(table, first, zeroing);
+        if is_purged && matches!(self, Self::Reused) {
             table.evict_beside(&key);
             assert_eq!(table.place_of(&key).page, first, "the lowest page comes back first");
         }
-        is_discarded
+        is_purged
     }
 }
 
@@ -116,7 +116,7 @@ macro_rules! each_key_against_restart {
 fn against_restart<K: AnyKey>(word: Word, operation: fn(Scene<'_, K>)) {
     for peek in Peek::BOTH {
         stall_at_each_load(word, Before::Plain(peek), operation);
-        stall_for_fate(Fate::Revived, word, Before::Plain(peek), operation);
+        stall_for_fate(Fate::Reused, word, Before::Plain(peek), operation);
     }
     for zeroing in [FLOOR_ONLY, SLOTS_ONLY] {
         stall_for_fate(Fate::Zeroed(zeroing), word, Before::Plain(Peek::First), operation);

@@ -1,13 +1,13 @@
 //! Gives back the memory of an index after a burst, and measures what stays.
 //!
-//! Zeros are an empty line, so readers cannot tell that a line was discarded. The danger is a write that the kernel drops:
+//! Zeros are an empty line, so readers cannot tell that a line was purged. The danger is a write that the kernel drops:
 //! a lost cell or count would let a second request have the key. A request may have read the active level long ago, so
 //! being inactive does not protect a level. The shrinker therefore
 //!
 //! 1. pauses growth, so that the inactive levels stay inactive;
 //! 2. waits for every claimed roster slot, and scans the hazard pointers. A request announces itself in one of these two
 //!    ways, and then confirms its level before it writes to an empty line;
-//! 3. discards the OS pages of the inactive levels on which all lines are empty and unprotected, and the dues of
+//! 3. purges the OS pages of the inactive levels on which all lines are empty and unprotected, and the dues of
 //!    those lines.
 //!
 //! "Giving memory back" in `docs/internals/index.md` has the proof.
@@ -41,7 +41,7 @@ fn inactive(levels: Levels) -> impl Iterator<Item = usize> {
 }
 
 impl Index {
-    /// Returns to the first level if few keys are held, and discards the empty OS pages of the inactive levels.
+    /// Returns to the first level if few keys are held, and purges the empty OS pages of the inactive levels.
     /// `hazards` are those that requests pass to [`count`](Self::count).
     #[inline]
     pub(crate) fn shrink(
@@ -82,11 +82,11 @@ impl Index {
         // 3. Only now read the lines, as those requests may have filled some.
         for number in inactive(levels) {
             if !levels.is_dormant(number) {
-                self.returns.discarded[number - 1].reset(self.os_pages(number).len());
+                self.returns.purged[number - 1].reset(self.os_pages(number).len());
                 self.levels.set_dormant(number);
             }
             // SAFETY: the level is dormant, and steps 1 and 2 were taken.
-            unsafe { self.discard_empty_pages(number, &protected) };
+            unsafe { self.purge_empty_pages(number, &protected) };
         }
     }
 
@@ -95,10 +95,10 @@ impl Index {
         OsPages::of(&self.level(number).lines)
     }
 
-    /// Returns whether an OS page of an upper level was discarded, and has been empty ever since.
+    /// Returns whether an OS page of an upper level was purged, and has been empty ever since.
     #[inline]
-    fn is_discarded(&self, levels: Levels, number: usize, page: usize) -> bool {
-        levels.is_dormant(number) && self.returns.discarded[number - 1].contains(page)
+    fn is_purged(&self, levels: Levels, number: usize, page: usize) -> bool {
+        levels.is_dormant(number) && self.returns.purged[number - 1].contains(page)
     }
 
     /// Visits the upper lines that have a cell or a count, with their positions, until `visit` breaks.
@@ -110,8 +110,8 @@ impl Index {
         let levels = self.levels();
         for number in 1..=levels.top() {
             let pages = self.os_pages(number);
-            // Reading a discarded page would cost a page fault.
-            for page in (0..pages.len()).filter(|page| !self.is_discarded(levels, number, *page)) {
+            // Reading a purged page would cost a page fault.
+            for page in (0..pages.len()).filter(|page| !self.is_purged(levels, number, *page)) {
                 for (position, line) in pages.positions(page..page + 1).zip(pages.lines_on(page)) {
                     if !line.is_empty() {
                         visit(position, line)?;
@@ -151,51 +151,53 @@ impl Index {
         }
     }
 
-    /// Returns whether there is anything to discard, as a hint. If not, growth needs no pause.
+    /// Returns whether there is anything to purge, as a hint. If not, growth needs no pause.
     #[inline]
     fn has_empty_page(&self) -> bool {
         let levels = self.levels();
         inactive(levels).any(|number| {
             let pages = self.os_pages(number);
             (0..pages.len()).any(|page| {
-                !self.is_discarded(levels, number, page)
+                !self.is_purged(levels, number, page)
                     && pages.lines_on(page).iter().all(Line::is_empty)
             })
         })
     }
 
-    /// Discards the OS pages of a level on which all lines are empty and unprotected, and their dues.
+    /// Purges the OS pages of a level on which all lines are empty and unprotected, and their dues.
     ///
     /// # Safety
     ///
     /// The level is dormant. The caller has taken steps 1 and 2, which have returned `protected`, and growth is still paused.
     #[inline]
-    unsafe fn discard_empty_pages(&self, number: usize, protected: &Protected) {
+    unsafe fn purge_empty_pages(&self, number: usize, protected: &Protected) {
         let pages = self.os_pages(number);
-        let discarded = &self.returns.discarded[number - 1];
+        let purged = &self.returns.purged[number - 1];
         let is_unused =
             |line: &Line| line.is_empty() && !protected.contains(NonNull::from(line).cast());
-        let can_go = |page| !discarded.contains(page) && pages.lines_on(page).iter().all(is_unused);
+        let can_go =
+            |page: &usize| purged.contains(*page) || pages.lines_on(*page).iter().all(is_unused);
 
-        // The lines first. One system call serves a whole run of pages.
+        // One system call serves a run of pages. It includes those purged before, as an OS page of dues serves many of them.
         let level = self.level(number);
         let mut is_first_run = true;
-        pages.for_each_run(&can_go, &mut |run| {
+        let mut end = 0;
+        while let Some(start) = (end..pages.len()).find(can_go) {
+            end = (start + 1..pages.len()).find(|page| !can_go(page)).unwrap_or(pages.len());
+            if (start..end).all(|page| purged.contains(page)) {
+                continue;
+            }
             if mem::take(&mut is_first_run) {
                 Items::of(&level.lines).prepare_purge();
                 level.dues.prepare_purge();
             }
-            // SAFETY: the lines are empty, and by the contract no request writes to an empty, unprotected line.
-            if unsafe { pages.discard(run.clone()) } {
-                discarded.add(run);
+            // SAFETY: the lines are empty. By the contract, no request writes to one that is unprotected or was purged.
+            if unsafe { pages.purge(start..end) } {
+                purged.add(start..end);
+                // SAFETY: purged lines stay empty while their level is dormant.
+                unsafe { level.dues.purge(pages.positions(start..end)) };
             }
-        });
-
-        // An OS page of dues serves many pages of lines, some of which an earlier call may have discarded.
-        pages.for_each_run(&|page| discarded.contains(page), &mut |run| {
-            // SAFETY: discarded lines stay empty while their level is dormant.
-            unsafe { level.dues.discard(pages.positions(run)) };
-        });
+        }
     }
 }
 
@@ -210,7 +212,7 @@ impl Index {
         let mut bytes = size_of_val(&*self.first.lines);
         for number in 1..=levels.top() {
             let pages = self.os_pages(number);
-            for page in (0..pages.len()).filter(|page| !self.is_discarded(levels, number, *page)) {
+            for page in (0..pages.len()).filter(|page| !self.is_purged(levels, number, *page)) {
                 bytes += size_of_val(pages.lines_on(page));
             }
         }

@@ -1,10 +1,10 @@
 //! Gives back the memory of a roster's free slots, and measures what stays.
 //!
-//! The shrinker claims each free slot as a request would, makes it private, and *parks* it in the reserve of its segment.
-//! The reserve discards the OS pages on which all slots are parked. Requests [take them back](Roster::unpark), lowest
-//! first, before the roster grows.
+//! The shrinker claims each free slot as a request would, makes it private, and puts it in the reserve of its segment.
+//! The reserve purges the OS pages on which it has all slots. Requests [take them back](Roster::take_from_reserve),
+//! lowest first, before the roster grows.
 //!
-//! A parked slot meets the conditions of [`discard`](crate::mem::os):
+//! A slot in the reserve meets the [conditions of a purge](crate::mem::os):
 //!
 //! 1. Other threads read only its header, which is atomic.
 //! 2. That header is 0 already, and nobody reads the value before writing it.
@@ -14,7 +14,7 @@
 //! not start again at zero.
 //!
 //! An allocator that reuses memory writes the zeros of a new segment, which makes all of it resident. So the shrinker also
-//! discards the slots that were never handed out, and the notes and plans that were never written.
+//! purges the slots that were never handed out, and the notes and plans that were never written.
 
 use core::mem::MaybeUninit;
 use core::ops::Range;
@@ -35,19 +35,19 @@ const KEPT_SLOTS: usize = if IS_SIMULATED { 2 } else { 128 };
 /// # Safety
 ///
 /// The value consists of atomics, and only a thread that owns or refers to its slot can change a zero. If the slot is
-/// parked and `was_written` returns `false`, all of them are zero.
+/// in the reserve and `was_written` returns `false`, all of them are zero.
 pub(crate) unsafe trait LazilyResident {
     /// Returns whether the value shows a write. For a slot in use, this is only a hint.
     fn was_written(&self) -> bool;
 
-    /// Names the words for a simulated discard.
+    /// Names the words for a simulated purge.
     fn name_words<'a>(&'a self, words: &mut Words<'a>);
 }
 
 // ---- giving memory back -----------------------------------------------------------------------------
 
 impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident>> Roster<T> {
-    /// Parks the free slots, and discards their memory. The turn is that of this roster's leases.
+    /// Puts the free slots in the reserves, and purges their memory. The turn is that of this roster's leases.
     pub(in crate::leases::state) fn shrink(&self, _turn: &Sole<'_>) {
         let len = self.len();
         let Some(segments) = self.segments.get().filter(|_| IS_SUPPORTED && len > KEPT_SLOTS)
@@ -56,34 +56,34 @@ impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident>> Roster<T> {
         };
         // The reserves take memory too, so a call that finds them empty must gain some.
         // Relaxed: a hint.
-        if !segments.has_parked.load(Ordering::Relaxed) && !self.has_free_os_page() {
+        if !segments.has_reserve.load(Ordering::Relaxed) && !self.has_free_os_page() {
             return;
         }
 
-        // 1. Park the slots of the stack, one at a time, so that a stalled shrinker withholds no others. Requests may refill
-        //    the stack for ever, so there is a limit.
+        // 1. Move the slots of the stack, one at a time, so that a stalled shrinker holds back no others. Requests may
+        //    refill the stack for ever, so there is a limit.
         'stack: for _ in 0..len.div_ceil(RUN) {
             // A child must not inherit a claim, for which all its calls would wait in vain.
             let _no_fork = NoFork::begin();
             for _ in 0..RUN {
                 let Some(vacant) = self.pop(|| ()) else { break 'stack };
                 let (segment, offset) = self.segment(vacant.index).expect("slot 0 is not stacked");
-                segment.park(offset, segments);
+                segment.put_in_reserve(offset, segments);
             }
         }
 
         self.for_each_segment(|segment| {
-            // 2. Park the loose slots whose hint was overwritten. Each would keep an OS page.
-            self.park_lost_slots(segment, segments);
+            // 2. Add the loose slots whose hint was overwritten. Each would keep an OS page.
+            self.put_lost_in_reserve(segment, segments);
 
-            // 3. Park the slots that were never handed out.
-            self.park_unused_slots(segment);
+            // 3. Add the slots that were never handed out.
+            self.put_unused_in_reserve(segment);
 
-            // 4. Discard the OS pages that have only parked slots, or only unwritten notes or plans of such slots.
+            // 4. Purge the OS pages that have only such slots, or only their unwritten notes or plans.
             // SAFETY: the caller is the only shrinker.
-            unsafe { segment.discard() };
-            // Relaxed: a hint. A request has cleared it if the only parked slots were withheld.
-            segments.has_parked.store(true, Ordering::Relaxed);
+            unsafe { segment.purge() };
+            // Relaxed: a hint. A request has cleared it if it found only purging slots.
+            segments.has_reserve.store(true, Ordering::Relaxed);
         });
     }
 
@@ -107,7 +107,7 @@ impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident>> Roster<T> {
         has_one
     }
 
-    fn park_lost_slots(&self, segment: &Segment<T>, segments: &Segments<T>) {
+    fn put_lost_in_reserve(&self, segment: &Segment<T>, segments: &Segments<T>) {
         let hinted = self.hinted().map_or(ptr::null(), ptr::from_ref);
         for (run, slots) in segment.slots.chunks(RUN).enumerate() {
             // A loose slot counts as in use. A run without any other free slot has nothing to give back.
@@ -124,14 +124,14 @@ impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident>> Roster<T> {
                 }
                 let _no_fork = NoFork::begin();
                 if slot.claim(header) {
-                    segment.park(run * RUN + position, segments);
+                    segment.put_in_reserve(run * RUN + position, segments);
                 }
             }
         }
     }
 
-    fn park_unused_slots(&self, segment: &Segment<T>) {
-        // A segment without parked slots is still filling up. The use of a parked one also came after the fence in `grow`,
+    fn put_unused_in_reserve(&self, segment: &Segment<T>) {
+        // A segment with an empty reserve is still filling up. The use of a slot there also came after the fence in `grow`,
         // which thus precedes each request that takes these slots.
         if !segment.reserve.may_have_items() {
             return;
@@ -147,36 +147,36 @@ impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident>> Roster<T> {
             let Ok(first) = claimed else { return };
             // These slots are private and do not count as in use, so nothing is written to them.
             for index in first..end_of_run(first) {
-                segment.reserve.park(index as usize - size, size);
+                segment.reserve.put(index as usize - size, size);
             }
         }
     }
 }
 
 impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident>> Segment<T> {
-    /// Gives back the memory of the parked slots.
+    /// Gives back the memory of the slots in the reserve.
     ///
     /// # Safety
     ///
     /// The caller is the only shrinker.
-    unsafe fn discard(&self) {
-        if !self.reserve.any_pending(&|_| true) {
+    unsafe fn purge(&self) {
+        if !self.reserve.any_dirty(&|_| true) {
             return;
         }
         let notes = self.notes.get().map_or(&[][..], |notes| notes);
         let plans = self.plans.get().map_or(&[][..], |plans| plans);
         Items::of(notes).prepare_purge();
         Items::of(plans).prepare_purge();
-        // This covers the slots that were discarded before, as the notes and plans may have been allocated since.
-        // SAFETY: the reserve withholds the run.
+        // This covers the slots that were purged before, as the notes and plans may have been allocated since.
+        // SAFETY: the run is purging.
         let visit = |run: Range<usize>| unsafe {
-            discard_unwritten(notes, run.clone());
-            discard_unwritten(plans, run);
+            purge_unwritten(notes, run.clone());
+            purge_unwritten(plans, run);
         };
         let has_any = !notes.is_empty() || !plans.is_empty();
         // SAFETY: by the contract, and the head of this file shows the conditions.
         unsafe {
-            self.reserve.discard_and_visit(
+            self.reserve.purge(
                 Items::of(&self.slots),
                 &|at, words| self.slots[at].name_words(words),
                 has_any.then_some(&visit),
@@ -184,22 +184,22 @@ impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident>> Segment<T> {
         }
     }
 
-    /// Returns the number of its slots that a roster of `len` slots has handed out or parked. The others were never written.
+    /// Returns the number of its slots that a roster of `len` slots has handed out or put in the reserve. The others are unwritten.
     fn touched(&self, len: usize) -> usize {
         len.saturating_sub(self.slots.len()).min(self.slots.len())
     }
 
     /// Moves a slot that the shrinker has claimed, and that counts as in use, to the reserve.
-    fn park(&self, offset: usize, segments: &Segments<T>) {
+    fn put_in_reserve(&self, offset: usize, segments: &Segments<T>) {
         // Release: a thread that finds the slot private takes that for the release of its last lease.
         self.slots[offset].header.store(0, Ordering::Release);
         if let Some(used) = self.used.get(offset / RUN) {
             // Release: as in `Roster::push`.
             used.fetch_sub(1, Ordering::Release);
         }
-        self.reserve.park(offset, self.slots.len());
+        self.reserve.put(offset, self.slots.len());
         // Relaxed: a hint.
-        segments.has_parked.store(true, Ordering::Relaxed);
+        segments.has_reserve.store(true, Ordering::Relaxed);
     }
 }
 
@@ -207,8 +207,8 @@ impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident>> Segment<T> {
 ///
 /// # Safety
 ///
-/// The slots are parked, and no thread can take them until this returns.
-unsafe fn discard_unwritten<V: LazilyResident>(values: &[V], run: Range<usize>) {
+/// The slots are in the reserve, and no thread can take them until this returns.
+unsafe fn purge_unwritten<V: LazilyResident>(values: &[V], run: Range<usize>) {
     let Some(of_run) = values.get(run.clone()) else { return };
     let items = Items::of(values);
     let mut start = run.start;
@@ -221,11 +221,11 @@ unsafe fn discard_unwritten<V: LazilyResident>(values: &[V], run: Range<usize>) 
 }
 
 impl<T> RosterSlot<T> {
-    /// Names the parts of a parked slot, for a simulated discard.
+    /// Names the parts of a slot in the reserve, for a simulated purge.
     fn name_words<'a>(&'a self, words: &mut Words<'a>) {
         words.atomic(&self.header);
         words.other(|| {
-            // SAFETY: the shrinker withholds the slot, which has no value.
+            // SAFETY: the slot is purging, and has no value.
             self.access.with_mut(|_| unsafe { self.value.get().write(MaybeUninit::zeroed()) });
         });
     }
@@ -273,8 +273,8 @@ impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident>> Roster<T> {
         let mut bytes = self.segments.get().map_or(0, size_of_val);
         self.for_each_segment(|segment| {
             let touched = segment.touched(len);
-            let discarded = segment.reserve.discarded_bytes(Items::of(&segment.slots));
-            bytes += size_of_val(&segment.slots[..touched]).saturating_sub(discarded);
+            let purged = segment.reserve.purged_bytes(Items::of(&segment.slots));
+            bytes += size_of_val(&segment.slots[..touched]).saturating_sub(purged);
             bytes +=
                 size_of_val(segment) + size_of_val(&*segment.used) + segment.reserve.own_bytes();
             bytes += segment.notes.get().map_or(0, |notes| written_bytes(&notes[..touched]));

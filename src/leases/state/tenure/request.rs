@@ -228,7 +228,7 @@ impl<K: Key> Tenure<K> {
         is_held
     }
 
-    /// Keeps the tenure off the fast path of [`discard`](crate::leases::state::roster::Pooled::discard), which would leak a remote grant.
+    /// Keeps the tenure off the fast path of [`drop_value`](crate::leases::state::roster::Pooled::drop_value), which would leak a remote grant.
     pub(crate) fn expect_remote_grant(&self) {
         self.use_notes();
     }

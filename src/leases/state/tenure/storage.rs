@@ -63,7 +63,7 @@ impl Notes {
 unsafe impl LazilyResident for Notes {
     #[inline]
     fn was_written(&self) -> bool {
-        // Relaxed: a shrinker has acquired a parked slot, and other callers only compute a metric.
+        // Relaxed: a shrinker has acquired a slot in the reserve, and other callers only compute a metric.
         self.generation() != 0 || self.began.load(Ordering::Relaxed) != 0
     }
 
@@ -128,7 +128,7 @@ unsafe impl<K: Key> Pooled for TenureData<K> {
     type Plan = RenewalPlan;
 
     #[cfg_attr(not(debug_assertions), inline(always))]
-    unsafe fn discard(value: *const Self, index: usize, free: impl FnOnce(&Roster<Self>)) {
+    unsafe fn drop_value(value: *const Self, index: usize, free: impl FnOnce(&Roster<Self>)) {
         // The lease stays in the slot, as the first branch does not need it.
         // SAFETY: by the contract. Each field is read once, and `lease` is not used after `free`.
         let (holder, key, state, lease) = unsafe {
@@ -142,7 +142,7 @@ unsafe impl<K: Key> Pooled for TenureData<K> {
             // SAFETY: the mark says that there is a lease, and no reference to it is left.
             let remote = may_own.then(|| unsafe { lease.take_owned() }).flatten();
             // SAFETY: by the contract.
-            unsafe { Self::discard_marked(&holder, state, remote, index, free) };
+            unsafe { Self::drop_marked_value(&holder, state, remote, index, free) };
         }
         holder.release();
         drop(key);
@@ -150,13 +150,13 @@ unsafe impl<K: Key> Pooled for TenureData<K> {
 }
 
 impl<K: Key> TenureData<K> {
-    /// Like [`discard`](Pooled::discard), for a tenure that has used the table or its notes. Drops its remote grant.
+    /// Like [`drop_value`](Pooled::drop_value), for a tenure that has used the table or its notes. Drops its remote grant.
     ///
     /// # Safety
     ///
     /// No reference to the tenure is left.
     #[inline(never)]
-    unsafe fn discard_marked(
+    unsafe fn drop_marked_value(
         holder: &HolderState<K>,
         state: State,
         _remote: Option<Arc<Deadline>>,
@@ -217,7 +217,7 @@ mod tests {
 
     /// Otherwise the timer of an earlier lease could end a healthy one.
     #[test]
-    fn a_weak_reference_stays_stale_after_its_slot_was_discarded_and_reused() {
+    fn a_weak_reference_stays_stale_after_its_slot_was_purged_and_reused() {
         let leases = Leases::<u64>::default();
         let holder = leases.holder("ann", Duration::from_secs(3_600));
         let burst = || Vec::from_iter((0..2_000).map(|key| holder.acquire(key).wait().unwrap()));

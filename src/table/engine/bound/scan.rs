@@ -4,8 +4,8 @@ use core::cell::Cell;
 use core::hash::BuildHasher;
 use core::ops::ControlFlow;
 
-use super::patience::Patience;
 use super::room::Occupancy;
+use super::short_wait::ShortWait;
 use super::{BoundTable, Seen, ValueId};
 use crate::clock::Clock;
 use crate::collections::sort::sort_by_rank;
@@ -173,11 +173,11 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
     /// sweep is stuck, or may be the one that is calling, a scan does its work.
     pub(crate) fn catch_up(&self, is_done: &dyn Fn() -> bool) {
         let is_nested = IS_SWEEPING.with(Cell::get) || wake::is_waking();
-        let mut patience = Patience::default();
+        let mut wait = ShortWait::default();
         let mut began = None;
         while !is_done() {
             match self.sweep_some() {
-                Ok(swept) if swept.more => patience = Patience::default(),
+                Ok(swept) if swept.more => wait = ShortWait::default(),
                 Ok(_) => return,
                 Err(_)
                     if self
@@ -185,7 +185,7 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
                 {
                     return;
                 }
-                Err(_) if !is_nested && patience.try_pause() => {}
+                Err(_) if !is_nested && wait.try_pause() => {}
                 Err(_) => {
                     self.engine.events.publish_staged(&self.engine.pin());
                     if !is_done() {
@@ -199,7 +199,7 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
 
     /// Returns whether all room has been taken by valid sessions ever since `before`. If not, the caller tries again.
     #[cold]
-    pub(crate) fn is_full_since(&self, before: Occupancy, patience: &mut Patience) -> bool {
+    pub(crate) fn is_full_since(&self, before: Occupancy, wait: &mut ShortWait) -> bool {
         // Sessions that have expired count until a thread ends them.
         if !self.is_swept_until(self.engine.clock.now()) {
             self.catch_up(&|| self.room.full().is_none());
@@ -208,7 +208,7 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
             None => false,
             Some(now) if now == before && now.is_settled() => true,
             // A session is starting or ending, or has just done so.
-            Some(_) => !patience.try_pause(),
+            Some(_) => !wait.try_pause(),
         }
     }
 }

@@ -13,16 +13,16 @@ impl<K: Key> Shrinker<'_, K> {
         self.shards[range.shard].try_merge(range, &self.ctx(&pinned)).is_some()
     }
 
-    pub(crate) fn park(&self) {
+    pub(crate) fn put_spare_in_reserve(&self) {
         self.drop_stale_keys();
-        self.arena.park_spare(&mut ChunkMap::new(self.arena), self.stripes);
+        self.arena.put_spare_in_reserve(&mut ChunkMap::new(self.arena), self.stripes);
     }
 
-    pub(crate) fn discard(&self) {
+    pub(crate) fn purge(&self) {
         let budget = WaitBudget::new();
         let Some(_turn) = self.shrinking.wait_for_turn(&budget) else { return };
         self.trim_schedule(&budget);
         // SAFETY: this thread has the turn.
-        unsafe { self.arena.discard() };
+        unsafe { self.arena.purge() };
     }
 }

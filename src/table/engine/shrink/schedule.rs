@@ -1,4 +1,4 @@
-//! The shrinker's work on the sweeper's side: taking parked pages off the stack of due pages, and trimming the schedule.
+//! The shrinker's work on the sweeper's side: unlisting the pages in the reserves, and trimming the schedule.
 //!
 //! Both borrow the sweeper's state, as a sweep does. Meanwhile no code of the user runs, not even the clock, and the
 //! process does not fork. So nothing can keep the state from coming back.
@@ -31,7 +31,7 @@ impl<K> Drop for Lent<'_, K> {
 }
 
 impl<K: Key> Shrinker<'_, K> {
-    /// Takes the parked pages off the stack of due pages, and frees the schedules of ranges that have no page any more.
+    /// Takes the pages in the reserves off the stack of due pages, and frees the schedules of ranges without a page.
     pub(super) fn trim_schedule(&self, budget: &WaitBudget) {
         if self.arena.has_listed_page() {
             self.unlist(budget);

@@ -43,7 +43,7 @@ const TINY_FLOOR_MAX: u64 = 1 << 25;
 const REACH_MAX: u64 = 1 << (TICK_BITS - 3);
 
 /// A thread takes so many pages from a reserve at once, as finding that takes a walk through all chunks.
-const REVIVED_MAX: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 1 } else { 16 };
+const TAKEN_MAX: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 1 } else { 16 };
 
 /// The ticks of the clock that a page's life must cover.
 #[derive(Clone, Copy, Debug)]
@@ -332,7 +332,7 @@ impl<K> Arena<K> {
             }
             match chunk.and_then(Self::oldest_reserve) {
                 Some(chunk) => {
-                    if let Some(page) = self.revive(chunk) {
+                    if let Some(page) = self.take_from_reserve(chunk) {
                         return page;
                     }
                 }
@@ -358,12 +358,12 @@ impl<K> Arena<K> {
 
     /// Takes some pages from a chunk's reserve. Returns the lowest, and puts the others on the stack.
     #[cold]
-    fn revive(&self, chunk: &Chunk<K>) -> Option<NonNull<Page<K>>> {
-        let mut taken = chunk.reserve.take(REVIVED_MAX, &|| ())?;
+    fn take_from_reserve(&self, chunk: &Chunk<K>) -> Option<NonNull<Page<K>>> {
+        let mut taken = chunk.reserve.take(TAKEN_MAX, &|| ())?;
         chunk.restore_huge_pages();
         let lowest = taken.next()?;
         while let Some(index) = taken.next_back() {
-            // SAFETY: this thread has taken the page, which a scan had found unprotected before it was parked.
+            // SAFETY: this thread has taken the page, which a scan had found unprotected before it entered the reserve.
             unsafe { Self::push(&self.ready, chunk.page(index)) };
         }
         Some(chunk.page(lowest))
@@ -529,7 +529,7 @@ mod tests {
         core::iter::successors(top, next).count()
     }
 
-    /// A thread that is preempted in a scan withholds the pages that it scans for. If those were all spare pages, each
+    /// A thread that is preempted in a scan holds back the pages that it scans for. If those were all spare pages, each
     /// such preemption would make the arena grow.
     #[test]
     fn spare_pages_stay_ready_while_others_are_retired() {

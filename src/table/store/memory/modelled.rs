@@ -21,9 +21,9 @@ pub struct ArenaModel {
 
 /// A page that its thread has taken.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Taken(NonNull<Page<u64>>);
+pub struct TakenPage(NonNull<Page<u64>>);
 
-impl Taken {
+impl TakenPage {
     /// Returns the address, which is the same in all lives of the page.
     pub fn address(&self) -> usize {
         self.0.addr().get()
@@ -39,14 +39,14 @@ impl ArenaModel {
     }
 
     /// Takes a page, and begins its next life.
-    pub fn take(&self) -> Taken {
+    pub fn take(&self) -> TakenPage {
         let window = TickWindow { now: 0, reach: 0, max_term: 1, restarts: false };
         let range = HashRange::new(0, 0, 0);
-        Taken(self.arena.take(window, range, &self.stripes, &self.stripes.pin()).into_page())
+        TakenPage(self.arena.take(window, range, &self.stripes, &self.stripes.pin()).into_page())
     }
 
     /// Gives a page back.
-    pub fn retire(&self, page: Taken) {
+    pub fn retire(&self, page: TakenPage) {
         self.arena.retire(page.0);
     }
 
@@ -55,22 +55,22 @@ impl ArenaModel {
     /// # Panics
     ///
     /// If the thread is in a peek already.
-    pub fn peek_for_good(&self, page: &Taken) {
+    pub fn peek_for_good(&self, page: &TakenPage) {
         let peek = self.page(page).begin_peek(&self.stripes);
         core::mem::forget(peek.expect("the thread has a stripe, and is in no peek"));
     }
 
     /// Uses up the ticks of a page, so that it must restart before its next life.
-    pub fn wear_out(&self, page: &Taken) {
+    pub fn wear_out(&self, page: &TakenPage) {
         self.page(page).raise_top(DEADLINE_MAX);
     }
 
     /// Returns whether a page has a frozen word. Here only a wipe freezes words.
-    pub fn is_wiped(&self, page: &Taken) -> bool {
+    pub fn is_wiped(&self, page: &TakenPage) -> bool {
         self.page(page).slots().iter().any(|slot| slot.word().is_frozen())
     }
 
-    fn page(&self, page: &Taken) -> &Page<u64> {
+    fn page(&self, page: &TakenPage) -> &Page<u64> {
         // SAFETY: a model has one arena, and pages live as long as that.
         unsafe { page.0.as_ref() }
     }

@@ -2,12 +2,12 @@
 //!
 //! Zeros let a page's ticks begin again, so a page takes the steps of a restart first:
 //!
-//! 1. [`park_spare`](Arena::park_spare) wipes it, and scans all hazard pointers, idle ones too. If none has the page, it
+//! 1. [`put_spare_in_reserve`](Arena::put_spare_in_reserve) wipes it, and scans all hazard pointers, idle ones too. If none has the page, it
 //!    goes to the reserve of its chunk. Any thread that needs a page can take it from there.
 //! 2. The shrinker takes it off the stack of due pages, whose link is in the page.
-//! 3. [`discard`](Arena::discard) gives its memory back.
+//! 3. [`purge`](Arena::purge) gives its memory back.
 //!
-//! "Discarding pages" in `docs/internals/protocol.md` has the proof.
+//! "Purging pages" in `docs/internals/protocol.md` has the proof.
 
 use core::ptr::NonNull;
 
@@ -46,7 +46,7 @@ impl<'a, K> ChunkMap<'a, K> {
 
     /// Returns whether the page with an address is in a reserve.
     #[cfg(any(leasehold_loom, leasehold_shuttle))]
-    pub(crate) fn is_parked(&self, page: usize) -> bool {
+    pub(crate) fn is_in_reserve(&self, page: usize) -> bool {
         let page = NonNull::new(core::ptr::without_provenance_mut(page));
         page.and_then(|page| self.try_locate(page))
             .is_some_and(|(chunk, at)| chunk.reserve.contains(at))
@@ -86,7 +86,7 @@ impl<K> Arena<K> {
         let mut bytes = 0;
         self.visit_chunks(&mut |chunk| {
             bytes += chunk.bytes() as usize + chunk.reserve.own_bytes();
-            bytes -= chunk.reserve.discarded_bytes(chunk.items());
+            bytes -= chunk.reserve.purged_bytes(chunk.items());
         });
         bytes
     }
@@ -110,7 +110,7 @@ impl<K> Arena<K> {
     }
 
     /// Moves the pages that are ready or worn to the reserves.
-    pub(crate) fn park_spare(&self, chunks: &mut ChunkMap<'_, K>, stripes: &Stripes) {
+    pub(crate) fn put_spare_in_reserve(&self, chunks: &mut ChunkMap<'_, K>, stripes: &Stripes) {
         // SAFETY: the list hands over a page that its scan has found unprotected.
         self.worn.reclaim_all(stripes, &mut |page| unsafe { self.restart(page.cast()) });
         let mut batch = Vec::with_capacity(BATCH);
@@ -129,7 +129,7 @@ impl<K> Arena<K> {
             }
             // 2. Find the peeks that may have read a page before its wipe.
             let protected = stripes.scan_hazards(Idle::Protects);
-            // 3. Leave their pages to a later scan, and park the others.
+            // 3. Leave their pages to a later scan, and put the others in the reserves.
             while let Some(page) = batch.pop() {
                 if protected.contains(page.cast()) {
                     self.worn.retire(page.cast());
@@ -141,25 +141,25 @@ impl<K> Arena<K> {
                 // Nothing is due in it any more, so it is not put back once it is taken off the stack of due pages.
                 private.due.begin();
                 let (chunk, index) = chunks.locate(page);
-                chunk.reserve.park(index, chunk.items().len);
+                chunk.reserve.put(index, chunk.items().len);
             }
         }
     }
 
     /// Moves the pages that have had no life yet to their reserve. A huge page has made them resident.
-    pub(crate) fn park_fresh(&self) {
+    pub(crate) fn put_fresh_in_reserve(&self) {
         // Acquire: as in `allocate`.
         let newest = self.chunks.load(Ordering::Acquire);
         // SAFETY: chunks live as long as the arena.
         let Some(chunk) = (unsafe { newest.as_ref() }) else { return };
-        // Parking writes to the pages, so it would only add memory to a chunk that cannot be discarded.
+        // This writes to the pages, so it would only add memory to a chunk that cannot be purged.
         if Self::is_any_listed(chunk) {
             return;
         }
         let mut chunks = ChunkMap::new(self);
         let _no_fork = NoFork::begin();
         while let Some(page) = chunk.fresh() {
-            chunk.reserve.park(chunks.locate(page).1, chunk.items().len);
+            chunk.reserve.put(chunks.locate(page).1, chunk.items().len);
         }
     }
 
@@ -177,12 +177,12 @@ impl<K> Arena<K> {
             if chunk.pages_before() + index < rank {
                 return Some(Blank { arena: self, page: chunk.page(index) });
             }
-            chunk.reserve.park(index, chunk.items().len);
+            chunk.reserve.put(index, chunk.items().len);
             return None;
         }
     }
 
-    /// Returns whether a parked page is still on the stack of due pages.
+    /// Returns whether a page in a reserve is still on the stack of due pages.
     pub(crate) fn has_listed_page(&self) -> bool {
         let mut has_one = false;
         self.visit_chunks(&mut |chunk| has_one = has_one || Self::is_any_listed(chunk));
@@ -190,30 +190,32 @@ impl<K> Arena<K> {
     }
 
     fn is_any_listed(chunk: &Chunk<K>) -> bool {
-        // SAFETY: pages live as long as the arena, and a parked one is initialised.
-        chunk.reserve.any_pending(&|index| unsafe { chunk.page(index).as_ref() }.due.is_listed())
+        // SAFETY: pages live as long as the arena, and one in a reserve is initialised.
+        chunk.reserve.any_dirty(&|index| unsafe { chunk.page(index).as_ref() }.due.is_listed())
     }
 
-    /// Gives back the memory of the parked pages, except in chunks where one of them is listed.
+    /// Gives back the memory of the pages in the reserves, except in chunks where one of them is listed.
     ///
     /// # Safety
     ///
     /// The caller is the table's one shrinker.
-    pub(crate) unsafe fn discard(&self)
+    pub(crate) unsafe fn purge(&self)
     where
         K: 'static,
     {
         self.visit_chunks(&mut |chunk| {
-            if !chunk.reserve.any_pending(&|_| true) || Self::is_any_listed(chunk) {
+            if !chunk.reserve.any_dirty(&|_| true) || Self::is_any_listed(chunk) {
                 return;
             }
             let items = chunk.items();
-            // SAFETY: each parked page was wiped, and then found unprotected and not listed. Only a thread that takes it
-            // from the reserve can change that. Others read its atomics, and act on neither wiped nor zeroed words.
+            // SAFETY: each page in the reserve was wiped, and then found unprotected and not listed. Only a thread that
+            // takes it can change that. Others read its atomics, and act on neither wiped nor zeroed words.
             unsafe {
-                chunk
-                    .reserve
-                    .discard(items, &|index, words| chunk.page(index).as_ref().name_words(words));
+                chunk.reserve.purge(
+                    items,
+                    &|index, words| chunk.page(index).as_ref().name_words(words),
+                    None,
+                );
             }
             // Relaxed: a hint.
             chunk.is_purged.store(true, Ordering::Relaxed);

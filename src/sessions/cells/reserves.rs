@@ -1,13 +1,13 @@
 //! Gives the memory of free cells back to the OS, and finds those cells again before the arena grows.
 //!
-//! The shrinker pops a cell as any inserter does, makes it dormant, and parks it in the
-//! reserve of its chunk. "Giving cells back" in `docs/internals/sessions.md` shows that this is sound.
+//! The shrinker pops a cell as any inserter does, zeroes its state word, and puts it in the reserve of its chunk.
+//! "Giving cells back" in `docs/internals/sessions.md` shows that this is sound.
 //!
 //! All of it is `#[inline]`, so that the library does not compile it.
 
 use core::ptr::NonNull;
 
-use super::{Cells, Dormant, FIRST_CHUNK, RUN, locate};
+use super::{Cells, FIRST_CHUNK, RUN, Reserves, locate};
 use crate::mem::os::simulated::Words;
 use crate::mem::os::{IS_SUPPORTED, Items, os_page};
 use crate::sync::atomic::Ordering;
@@ -26,12 +26,12 @@ fn id_at(chunk: usize, index: usize) -> ValueId {
 }
 
 impl Cells {
-    /// Takes up to a run of the lowest dormant cells. The caller owns them, and writes their contents anew.
+    /// Takes up to a run of the lowest cells in the reserves. The caller owns them, and writes their contents anew.
     #[inline]
-    pub(in crate::sessions) fn take_dormant(
+    pub(in crate::sessions) fn take_from_reserve(
         &self,
     ) -> Option<impl DoubleEndedIterator<Item = ValueId> + use<>> {
-        for (chunk, reserve) in self.dormant.get()?.by_chunk.iter().enumerate() {
+        for (chunk, reserve) in self.reserves.get()?.by_chunk.iter().enumerate() {
             if let Some(taken) = reserve.take(RUN as usize, &|| ()) {
                 return Some(taken.map(move |index| id_at(chunk, index)));
             }
@@ -39,7 +39,7 @@ impl Cells {
         None
     }
 
-    /// Makes the free cells dormant, and gives back the OS pages that have no others.
+    /// Moves the free cells to the reserves, and gives back the OS pages that have no others.
     ///
     /// `in_use` estimates how many cells have a value. A simulation calls `name_content` to learn the rest of a cell.
     ///
@@ -56,23 +56,23 @@ impl Cells {
         if !IS_SUPPORTED || !self.is_worth_shrinking(in_use) {
             return;
         }
-        let dormant = self.dormant.get_or_init(Dormant::default);
-        let Some(_turn) = dormant.shrinker.wait_for_turn(budget) else { return };
+        let reserves = self.reserves.get_or_init(Reserves::default);
+        let Some(_turn) = reserves.shrinker.wait_for_turn(budget) else { return };
 
-        // 1. Move the free cells to the reserves, where inserters find them too. So a stall here withholds one cell.
+        // 1. Move the free cells to the reserves, where inserters find them too. So a stall here holds back one cell.
         for list in 0..self.free.len() {
             // Other threads may push as fast as this one pops.
             for _ in 0..self.used() {
                 let Some(id) = self.pop(list, 0) else { break };
                 // SAFETY: a free list has only ids of this arena, whose state words are initialised.
-                unsafe { self.get(id).as_ref() }.make_dormant();
+                unsafe { self.get(id).as_ref() }.enter_reserve();
                 let (chunk, index) = locate(id);
-                dormant.by_chunk[chunk].park(index, (FIRST_CHUNK << chunk) as usize);
+                reserves.by_chunk[chunk].put(index, (FIRST_CHUNK << chunk) as usize);
             }
         }
 
-        // 2. Discard their memory.
-        for (chunk, reserve) in dormant.by_chunk.iter().enumerate() {
+        // 2. Purge their memory.
+        for (chunk, reserve) in reserves.by_chunk.iter().enumerate() {
             let Some(items) = self.items(chunk) else { continue };
             let name_words = |index, words: &mut Words<'a>| {
                 let id = id_at(chunk, index);
@@ -80,9 +80,9 @@ impl Cells {
                 unsafe { self.get(id).as_ref() }.name_word(words);
                 name_content(id, words);
             };
-            // SAFETY: this thread has the turn. By the contract, other threads access only the state word of a dormant
-            // cell. That is atomic and zero already, and none of their CASes expects zero.
-            unsafe { reserve.discard(items, &name_words) };
+            // SAFETY: this thread has the turn. By the contract, other threads access only the state word of a cell in
+            // a reserve. That is atomic and zero already, and none of their CASes expects zero.
+            unsafe { reserve.purge(items, &name_words, None) };
         }
     }
 
@@ -92,12 +92,12 @@ impl Cells {
         let mut kept = self.used() as usize * self.layout.size()
             + size_of_val(&*self.free)
             + self.eras.bytes();
-        let Some(dormant) = self.dormant.get() else { return kept };
-        kept += size_of::<Dormant>();
-        for (chunk, reserve) in dormant.by_chunk.iter().enumerate() {
-            let discarded = self.items(chunk).map_or(0, |items| reserve.discarded_bytes(items));
+        let Some(reserves) = self.reserves.get() else { return kept };
+        kept += size_of::<Reserves>();
+        for (chunk, reserve) in reserves.by_chunk.iter().enumerate() {
+            let purged = self.items(chunk).map_or(0, |items| reserve.purged_bytes(items));
             // The arena may have grown and shrunk since its count was read.
-            kept = kept.saturating_sub(discarded) + reserve.own_bytes();
+            kept = kept.saturating_sub(purged) + reserve.own_bytes();
         }
         kept
     }

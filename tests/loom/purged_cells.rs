@@ -1,4 +1,4 @@
-//! The cells of a `Sessions` against a shrink, which stores zeros into them, and against their revival.
+//! The cells of a `Sessions` against a shrink, which stores zeros into them, and against their reuse.
 
 use std::rc::Rc;
 
@@ -7,8 +7,8 @@ use leasehold::{ValueModel, ValuesModel, Zeroing, choose_zeroing, fence_hazard_p
 use crate::stalls::at_each_load;
 use crate::support::explore;
 
-/// Returns values with so many dormant cells.
-fn dormant(count: usize) -> Rc<ValuesModel> {
+/// Returns values with so many purged cells.
+fn purged(count: usize) -> Rc<ValuesModel> {
     let values = ValuesModel::new(count);
     values.shrink();
     Rc::new(values)
@@ -27,13 +27,13 @@ fn assert_intact(values: &ValuesModel, sessions: &[(ValueModel, char)]) {
     }
 }
 
-/// The reader has found the session before its removal. It tries the cell while that is free, dormant, zeroed and revived.
+/// The reader has found the session before its removal. It tries the cell while that is free, dirty, purged and reused.
 #[test]
-fn a_stale_id_against_a_discard_and_a_revival() {
+fn a_stale_id_against_a_purge_and_a_reuse() {
     // The state word, the content, and both in each order.
     for (words, is_reversed) in [(0b01, false), (0b10, false), (0b11, false), (0b11, true)] {
         choose_zeroing(Zeroing { words, is_reversed });
-        explore(2, &["revived"], |outcomes| {
+        explore(2, &["reused"], |outcomes| {
             let values = Rc::new(ValuesModel::new(0));
             let stale = values.insert('a');
             assert_eq!(values.remove(stale), Some('a'));
@@ -48,14 +48,14 @@ fn a_stale_id_against_a_discard_and_a_revival() {
             );
             assert_eq!((read, next.cell), (None, stale.cell));
             assert_intact(&values, &[(next, 'b')]);
-            outcomes.reach("revived");
+            outcomes.reach("reused");
         });
     }
 }
 
-/// The inserter gets the cell before the discard or after it. Only while the shrinker withholds it does the arena grow.
+/// The inserter gets the cell before the purge or after it. Only while it is purging does the arena grow.
 #[test]
-fn an_insert_against_a_discard() {
+fn an_insert_against_a_purge() {
     explore(2, &["same cell", "new cell"], |outcomes| {
         let values = Rc::new(ValuesModel::new(1));
         let inserter = values.clone();
@@ -69,7 +69,7 @@ fn an_insert_against_a_discard() {
 
 /// The shrinker must not zero a cell before its value is out, nor the cell of the live neighbour.
 #[test]
-fn a_removal_against_a_discard() {
+fn a_removal_against_a_purge() {
     explore(2, &["done"], |outcomes| {
         let values = Rc::new(ValuesModel::new(0));
         let removed = values.insert('a');
@@ -84,11 +84,11 @@ fn a_removal_against_a_discard() {
     });
 }
 
-/// The loser of a race takes the next dormant cell. If it took a new one, parallel bursts would grow without bound.
+/// The loser of a race takes the next purged cell. If it took a new one, parallel bursts would grow without bound.
 #[test]
-fn two_inserts_take_dormant_cells() {
+fn two_inserts_take_purged_cells() {
     explore(3, &["done"], |outcomes| {
-        let values = dormant(2);
+        let values = purged(2);
         let insert = |value| {
             let values = values.clone();
             move || values.insert(value)
@@ -100,7 +100,7 @@ fn two_inserts_take_dormant_cells() {
     });
 }
 
-/// The second shrinker must not put back a cell that the first still withholds.
+/// The second shrinker must not put back a cell that the first is still purging.
 #[test]
 fn two_shrinks_of_the_cells_and_an_insert() {
     explore(2, &["done"], |outcomes| {
@@ -119,9 +119,9 @@ fn two_shrinks_of_the_cells_and_an_insert() {
     });
 }
 
-/// The pop has loaded the head, and then reads a link that is zero, or belongs to a revived cell.
+/// The pop has loaded the head, and then reads a link that is zero, or belongs to a reused cell.
 #[test]
-fn a_stalled_pop_against_a_discard_and_a_revival() {
+fn a_stalled_pop_against_a_purge_and_a_reuse() {
     fence_hazard_pointers();
     at_each_load(|stall| {
         let values = Rc::new(ValuesModel::new(3));
@@ -137,7 +137,7 @@ fn a_stalled_pop_against_a_discard_and_a_revival() {
     });
 }
 
-/// Until it discards, a stalled shrinker withholds only the cell in its hand.
+/// Until it purges, a stalled shrinker holds back only the cell in its hand.
 #[test]
 fn inserts_find_the_cells_that_a_stalled_shrinker_has_popped() {
     fence_hazard_pointers();
@@ -147,7 +147,7 @@ fn inserts_find_the_cells_that_a_stalled_shrinker_has_popped() {
         let join = stall.interrupt(move || ['a', 'b'].map(|value| (other.insert(value), value)));
         values.shrink();
         let sessions = join();
-        // The arena grows only during the discard, which withholds all three cells as one batch.
+        // The arena grows only during the purge, which marks all three cells as one batch.
         assert!(matches!(values.used(), 3 | 5), "{} cells", values.used());
         assert_intact(&values, &sessions);
     });

@@ -13,9 +13,9 @@ const LIMIT: Duration = Duration::from_millis(100);
 
 /// A backoff, with the time of its first pause.
 #[derive(Default)]
-pub(crate) struct Patience(Option<Instant>);
+pub(crate) struct ShortWait(Option<Instant>);
 
-impl Patience {
+impl ShortWait {
     /// Lets other threads run, for a quarter of the time that has been waited so far.
     pub(crate) fn pause(&mut self) {
         let waited = self.waited();
