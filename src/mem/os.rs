@@ -200,19 +200,18 @@ impl Items {
             return true;
         }
         // The top byte of an address is its tag.
-        if self.start.addr().get() as u64 >> 56 != 0 {
+        let base = self.start.addr().get();
+        if base as u64 >> 56 != 0 {
             return false;
         }
-        // Only the huge pages at the two ends can reach beyond the run.
-        for end in [pages.start, pages.end - os_page] {
-            // SAFETY: it is no purge.
-            let is_split = unsafe { self.advise(end..end + os_page, Advice::Cold) };
-            if !is_split && !lacks_cold() {
-                return false;
-            }
-        }
+        // Only the huge pages at the two ends can reach beyond the run. In a short run, they are the same one.
+        // SAFETY: it is no purge.
+        let split = |at| unsafe { self.advise(at..at + os_page, Advice::Cold) } || lacks_cold();
+        let last = pages.end - os_page;
+        let is_short = (base + pages.start) / HUGE_PAGE == (base + last) / HUGE_PAGE;
+        let may_purge = split(pages.start) && (is_short || split(last));
         // SAFETY: by the contract.
-        unsafe { self.advise(pages, Advice::Purge) }
+        may_purge && unsafe { self.advise(pages, Advice::Purge) }
     }
 
     /// Forbids huge pages in all items, if they are worth it and the budget allows. A shrink calls it before its first purge.
