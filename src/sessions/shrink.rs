@@ -13,8 +13,8 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
     /// of ended sessions, so a late client may get `NotFound` instead of `Expired`.
     ///
     /// It can take half a second after a burst of a million sessions, so keep it off an async executor. It is quick if
-    /// there is little to give back. Memory goes back only on Linux and Android. The
-    /// [manual](crate::docs::operations#after-a-burst) says what stays.
+    /// there is little to give back. Memory goes back only on Linux. The
+    /// [manual](crate::docs::operations#after-a-burst) says how to use it.
     ///
     /// It waits up to a second in total for another such call and for a sweep, and then leaves the memory to a later call.
     ///

@@ -30,7 +30,7 @@ pub(super) const TABLE: Table = Table {
 pub(super) const SENTENCE: Passage = Passage {
     name: "burst",
     lines: &[Line {
-        text: "**After a [burst of a million `u64` keys](docs/operations.md#after-a-burst),** `shrink_to_fit` and `malloc_trim` take a `LeaseTable` \
+        text: "**After a [burst of a million `u64` keys](docs/operations.md#after-a-burst)** (one thread, one glibc arena, one survivor in 10,000), `shrink_to_fit` and `malloc_trim` take a `LeaseTable` \
                from {} to {} MiB and a `Leases` from {} to {} MiB, while `lockmap` ends at {} MiB, `dashmap` at {} and `moka` at {}.",
         values: &[
             Cell("burst_table_released", Mebibytes),

@@ -16,13 +16,13 @@ impl<K: Key> Leases<K> {
     /// thread, for up to half a second after a million leases, so keep it off an async executor. Concurrent calls
     /// take turns. A call waits up to a second in total for other threads, and then leaves the rest to a later one.
     ///
-    /// Memory goes back on Linux and Android. On every system, requests regain their speed at once if few keys are held.
+    /// Memory goes back on Linux. On every system, requests regain their speed at once if few keys are held.
     /// This memory stays:
     ///
     /// - A few OS pages for each lease that is still held, and about 25 kB for each live holder that had a burst.
     /// - The pages with which the index and the table began, and 8 bytes for each holder at the peak.
-    /// - Up to 48 bytes for each lease of the burst that has waited, was watched or renewed, is remote, or was granted while
-    ///   [`ends`](Self::ends) had a reader. They go when the holder and its last lease are dropped.
+    /// - Up to 48 bytes for every lease of the burst, even if only a few have waited, were watched or renewed, are remote, or
+    ///   were granted while [`ends`](Self::ends) had a reader. They go when the holder and its last lease are dropped.
     /// - Until a later call: the index if a request is stalled, and some bytes for each earlier waiter or permit while a
     ///   later one remains.
     /// - What the allocator keeps of freed keys and holders. The [manual](crate::docs::operations#after-a-burst) says how to
@@ -58,7 +58,7 @@ impl<K: Key> Leases<K> {
     /// and wakers of watched leases. With integer keys, it is typically within a fifth of the resident memory, apart from what
     /// the allocator keeps of dropped holders.
     ///
-    /// This visits every holder, so use it as a gauge, and not in each request.
+    /// This visits every holder, scans arrays of the peak's size and takes locks. Use it as a gauge, and not in each request.
     ///
     /// # Example
     ///

@@ -118,7 +118,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
 
     /// Gives unused memory back to the OS, such as that of a burst of keys. Nothing calls this automatically.
     ///
-    /// It merges sparse pages, whose memory goes back on Linux and Android. On other systems the table keeps it for later
+    /// It merges sparse pages, whose memory goes back on Linux. On other systems the table keeps it for later
     /// bursts. The pages of its [`capacity`](crate::table::Builder::capacity) always stay.
     ///
     /// It also evicts idle resources: those whose [retention](crate::table::Builder::retention) has passed, and with the
