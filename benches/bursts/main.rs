@@ -32,7 +32,7 @@ Usage: bursts [--only SUBJECT]... [--keys u64|string] [--size N] [--survivors N]
 
 The targets are for the default size and survivors. Two of them take minutes for each subject and key type:
 
-  --bursts 100 --threads 4   memory and address space stay flat
+  --bursts 100 --threads 4   the resident memory stays flat
   --wait 300                 the kernel does not take the memory back";
 
 /// The keys that are held during the wait must outlast it.

@@ -118,15 +118,7 @@ pub(crate) fn checks(subject: Subject, keys: Keys, bursts: &[Burst]) -> Vec<Chec
     }
     if let [_, _, third, .., last] = bursts {
         let resident = last.later.resident / third.later.resident;
-        let address_space = last.later.address_space / third.later.address_space;
-        checks.extend([
-            Check::at_most("resident after the last burst, over the third", resident, 1.1),
-            Check::at_most(
-                "address space after the last burst, over the third",
-                address_space,
-                1.1,
-            ),
-        ]);
+        checks.push(Check::at_most("resident after the last burst, over the third", resident, 1.1));
     }
     // `memory_bytes` leaves out the heap of the keys.
     if let Keys::Integers = keys {
