@@ -34,7 +34,7 @@ const VISITS_PER_SCAN: usize = if cfg!(leasehold_tiny) { 2 } else { 1024 };
 pub(super) const SCANS_PER_TERM: u64 = 4;
 
 /// How many lines share a due. Every grant reads one, so they should take little of the cache.
-const LINES_PER_DUE: usize = if GROUP < 2 { GROUP } else { 2 };
+pub(super) const LINES_PER_DUE: usize = if GROUP < 2 { GROUP } else { 2 };
 /// The dues of a group's lines. A scan has a bit of a word for each.
 const DUES_PER_GROUP: usize = GROUP / LINES_PER_DUE;
 const _: () = assert!(DUES_PER_GROUP <= u64::BITS as usize);

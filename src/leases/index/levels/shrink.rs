@@ -19,13 +19,14 @@ use core::ops::ControlFlow;
 use core::ptr::NonNull;
 
 use super::Index;
+use crate::leases::index::dues::LINES_PER_DUE;
 use crate::leases::index::level::LINES;
 use crate::leases::index::level_word::Levels;
 use crate::leases::index::line::{Classes, Line};
 use crate::leases::index::os_pages::OsPages;
 use crate::leases::index::survey::FEW_KEYS;
 use crate::leases::index::upkeep::Upkeep;
-use crate::mem::os::{IS_SUPPORTED, Items};
+use crate::mem::os::{IS_SUPPORTED, Items, os_page};
 use crate::sync::hazard::Protected;
 use crate::sync::hazard::domain::Domain;
 use crate::sync::on_drop::OnDrop;
@@ -204,16 +205,23 @@ impl Index {
 // ---- measuring --------------------------------------------------------------------------------------
 
 impl Index {
-    /// Returns about how much memory the lines keep resident. Hashes are uniform, so a level that has been active counts in
-    /// full. The dues are left out: they add a sixteenth at most.
+    /// Returns about how much memory the index keeps resident. Hashes are uniform, so a level that has been active counts in
+    /// full. So do its dues, although a keyed lock never writes them.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
         let levels = self.levels();
+        let pages_per_page_of_dues = LINES_PER_DUE * size_of::<Line>() / size_of::<u64>();
         let mut bytes = size_of_val(&*self.first.lines);
         for number in 1..=levels.top() {
             let pages = self.os_pages(number);
+            let mut counted_dues = usize::MAX;
             for page in (0..pages.len()).filter(|page| !self.is_purged(levels, number, *page)) {
                 bytes += size_of_val(pages.lines_on(page));
+                // A survivor keeps as much of the dues as of the lines: one OS page.
+                let dues = page / pages_per_page_of_dues;
+                if mem::replace(&mut counted_dues, dues) != dues {
+                    bytes += os_page();
+                }
             }
         }
         bytes
