@@ -42,6 +42,9 @@ use crate::threads::wait_budget::WaitBudget;
 /// the page moves all its entries.
 const ENTRY_BITS_MAX: u32 = 6;
 
+/// A table with up to so many pages is copied quickly, so it loses all its idle keys.
+const FEW_PAGES: usize = 64;
+
 /// Less spare memory than this stays, as does a quarter of that in use. The table needs some for its replacements, and
 /// giving back a part of a huge page slows the lookups in the rest.
 const SPARE_BYTES_MIN: usize = 64 << 10;
@@ -185,11 +188,11 @@ impl<K: Key> Shrinker<'_, K> {
         Some(Merged::Page { keys: plan.kept(), idle })
     }
 
-    /// Evicts the idle keys of a page that is not merged, if they are at least half of its keys.
+    /// Evicts the idle keys of a page that is not merged, if that is worth a copy.
     fn evict_idle(&self, range: HashRange, found: Merged) {
         let Merged::Page { keys, idle } = found else { return };
-        // The copy frees no page, so it may clone no more keys than it drops.
-        if idle < keys.max(1) {
+        // The copy frees no page. So in a large table, it may clone no more keys than it drops.
+        if idle == 0 || (idle < keys && self.pages_in_use() > FEW_PAGES) {
             return;
         }
         // A copy of a preallocated page would free nothing, unless its keys own memory, and would lose its shortcut.
