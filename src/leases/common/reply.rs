@@ -3,7 +3,7 @@
 use core::fmt;
 use core::future::Future;
 use core::pin::Pin;
-use core::task::{Context, Poll};
+use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
 use crate::sync::block_on::{block_on, block_until};
@@ -48,7 +48,7 @@ impl<T> Reply<T> {
 
     /// Blocks the thread until the result is ready. In async code, await the reply instead.
     pub fn wait(mut self) -> T {
-        block_on(self.answer.as_mut())
+        self.take_if_ready().unwrap_or_else(|| block_on(self.answer.as_mut()))
     }
 
     /// Blocks the thread until the result is ready or `limit` has elapsed on the system clock. Returns `None` on
@@ -76,7 +76,16 @@ impl<T> Reply<T> {
     /// ```
     pub fn wait_timeout(&mut self, limit: Duration) -> Option<T> {
         // A limit that is too long to be represented means no limit.
-        block_until(self.answer.as_mut(), time::now().checked_add(limit))
+        let until = time::now().checked_add(limit);
+        self.take_if_ready().or_else(|| block_until(self.answer.as_mut(), until))
+    }
+
+    /// Polls without a waker. In process most replies are ready, and a thread's waker costs an allocation.
+    fn take_if_ready(&mut self) -> Option<T> {
+        match self.answer.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(answer) => Some(answer),
+            Poll::Pending => None,
+        }
     }
 }
 
