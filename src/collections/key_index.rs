@@ -114,12 +114,6 @@ impl<T> KeyIndex<T> {
         self.nodes[at].id
     }
 
-    /// Returns an id that no entry has or will have.
-    pub(crate) fn unused_id(&mut self, hash: u64) -> EntryId {
-        self.last_serial += 1;
-        EntryId { hash, serial: self.last_serial }
-    }
-
     /// Returns the position of an entry, unless it was removed.
     pub(crate) fn position(&self, id: EntryId) -> Option<usize> {
         Some(self.find_node(id.hash, 0, |node| node.id == id)?.1)
@@ -148,7 +142,8 @@ impl<T> KeyIndex<T> {
     pub(crate) fn insert(&mut self, hash: u64, value: T) -> usize {
         // The value gets the lowest vacant position, so that fits into a link.
         assert!(self.len() < u32::MAX as usize, "capacity overflow");
-        let id = self.unused_id(hash);
+        self.last_serial += 1;
+        let id = EntryId { hash, serial: self.last_serial };
         let at = self.nodes.insert_with(|| Node { id, value });
         self.buckets.insert(Link { hash: hash as u32, at: at as u32 }, self.nodes.len());
         at
@@ -240,7 +235,7 @@ pub(crate) trait Indexed {
 /// Where [`Search::scan`] has stopped.
 pub(crate) enum Scan<G, C> {
     /// This entry has the key. The lock is free, so it may have been removed since.
-    Match(EntryId, C),
+    Match(C),
     /// Every entry with the hash has been compared, which stays true while this guard is held.
     End(G),
 }
@@ -276,7 +271,7 @@ impl Search {
             let candidate = S::candidate(&node.value);
             unlock(guard);
             if has_key(&candidate) {
-                return Scan::Match(self.last, candidate);
+                return Scan::Match(candidate);
             }
         }
     }
@@ -296,7 +291,7 @@ impl Search {
             match self.scan(|| lock(false), &unlock, &has_key) {
                 Scan::End(guard) => return (guard, None),
                 // This may be the last reference to the key.
-                Scan::Match(_, candidate) => drop(candidate),
+                Scan::Match(candidate) => drop(candidate),
             }
             let guard = lock(true);
             match guard.index().position(self.last) {

@@ -2,6 +2,7 @@
 
 pub(crate) mod dag;
 pub(crate) mod deadlines;
+pub(crate) mod flat_table;
 pub(crate) mod id_map;
 pub(crate) mod key_index;
 pub(crate) mod positions;

@@ -164,7 +164,7 @@ impl<K: Key, V> Values<K, V> {
         let new = Arc::new(new);
         let mut entries =
             match Search::new(hash).scan(|| stripe.0.lock(), drop, |it| it.key == *key) {
-                Scan::Match(_, entry) => return entry,
+                Scan::Match(entry) => return entry,
                 Scan::End(entries) => entries,
             };
         match entries.first.entry(hash) {

@@ -191,7 +191,7 @@ pub(super) trait Source<T>: Send + Sync {
 /// use it as a [`Stream`]. `None` means that the stream has ended.
 ///
 /// No change waits for a slow receiver. If its [buffer](Self::max_unread) overflows, the changes are replaced by a
-/// snapshot that says how many it missed. A registry clones that snapshot under its lock, which delays its other calls.
+/// snapshot that says how many it missed. A registry clones that snapshot under its lock, which delays its changes.
 ///
 /// # Example
 ///

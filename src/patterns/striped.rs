@@ -10,6 +10,12 @@ use crate::sync::Lock;
 
 const STRIPES: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 1 } else { 64 };
 
+/// Mixes a hash into its upper half. Under some seeds, any few bits of a hash change only slowly from one integer to the next.
+#[inline(always)]
+pub(super) fn mix(hash: u64) -> u64 {
+    (hash ^ hash >> 32).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}
+
 /// A fixed number of locked values, among which a key's hash chooses.
 pub(super) struct Striped<T> {
     hasher: DefaultHashBuilder,
@@ -31,9 +37,7 @@ impl<T> Striped<T> {
 
     #[inline]
     pub(super) fn get(&self, hash: u64) -> &Lock<T> {
-        // Mixed again: under some seeds, any few bits of the hash change only slowly from one integer to the next.
-        let mixed = (hash ^ hash >> 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        &self.stripes[(mixed >> 58) as usize % self.stripes.len()]
+        &self.stripes[(mix(hash) >> 58) as usize % self.stripes.len()]
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Lock<T>> {

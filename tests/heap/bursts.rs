@@ -69,6 +69,21 @@ fn a_watcher_catches_up_or_falls_behind() {
 }
 
 #[test]
+fn a_shrink_frees_the_tables_of_a_registry() {
+    let _alone = alone();
+    let leases = World::new().leases;
+    let registry = Registry::<u64, ()>::from(leases.clone());
+    let node = registry.provider("ann", TERM);
+    let mut owned = Vec::from_iter((0..BURST).map(|key| node.register(key, ()).wait().unwrap()));
+    // Too many for the tables to shrink by themselves.
+    owned.truncate(BURST as usize / 3);
+    leases.shrink_to_fit();
+    let before = heap();
+    registry.shrink_to_fit();
+    assert!(before - heap() > BURST as isize * 16);
+}
+
+#[test]
 fn a_receiver_of_expired_sessions_catches_up() {
     let _alone = alone();
     let clock = ManualClock::new();

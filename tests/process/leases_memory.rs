@@ -11,7 +11,7 @@ use crate::support::{Task, World, own_process};
 
 const BURST: u64 = 200_000;
 
-fn resident_bytes() -> usize {
+pub(super) fn resident_bytes() -> usize {
     // SAFETY: the call has no precondition.
     unsafe { libc::malloc_trim(0) };
     resident_kib() as usize * 1024

@@ -17,6 +17,8 @@ mod pauses;
 mod pinned;
 mod pool;
 mod processors;
+#[cfg(not(any(leasehold_core_tests, leasehold_tiny)))]
+mod registry;
 mod rosters;
 mod sessions;
 mod shared_sweeper;

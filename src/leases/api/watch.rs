@@ -1,8 +1,9 @@
 //! A view of a lease for threads and tasks other than its work: it can check the lease, and not renew it.
 
-use core::fmt;
+use core::mem::offset_of;
 use core::task::Waker;
 use core::time::Duration;
+use core::{fmt, ptr};
 
 use super::ended::{Ended, key_free};
 use crate::id::{HolderId, Token};
@@ -11,7 +12,9 @@ use crate::key::Key;
 use crate::leases::common::error::{Cause, Lost};
 use crate::leases::common::reply::Reply;
 use crate::leases::state::Tenure;
+use crate::leases::state::holder::TenureData;
 use crate::leases::state::loss_alarm::LossAlarm;
+use crate::mem::prefetch::prefetch;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::timers::Timebase;
 
@@ -63,6 +66,19 @@ impl<K: Key> Watch<K> {
     /// Returns a number that no later request with the same id has.
     pub(crate) fn serial(&self) -> u64 {
         self.tenure.serial()
+    }
+
+    /// Returns the address of the lease's state, for [`prefetch`](Self::prefetch).
+    pub(crate) fn address(&self) -> usize {
+        ptr::from_ref::<TenureData<K>>(&self.tenure).addr()
+    }
+
+    /// Prefetches what [`check`](Self::check) and [`key`](Self::key) read of the lease at an address.
+    #[inline(always)]
+    pub(crate) fn prefetch(address: usize) {
+        let state = ptr::without_provenance::<u8>(address);
+        prefetch(state);
+        prefetch(state.wrapping_add(offset_of!(TenureData<K>, key)));
     }
 
     /// Returns the token if the lease is valid. To validate a read, call this after reading: if it succeeds, the value

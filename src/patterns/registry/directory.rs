@@ -1,15 +1,17 @@
-//! The entries of a registry, and its watchers.
+//! The changes of a registry, and its watchers.
+//!
+//! Every change takes the directory's lock, updates the [`Store`] and is queued for the watchers, so all changes have one
+//! order. Lookups read only the store.
 //!
 //! A value is entered when its lease has been granted, and removed when the lease ends. The lease wakes the directory
 //! then, on the thread that ended it, before the table grants the next request. If an expired lease is noticed only
-//! after its key was granted again, the new entry removes the old one. In both cases watchers see the end of one owner
+//! after its key was granted again, the new entry replaces the old one. In both cases watchers see the end of one owner
 //! before the next owner.
 //!
-//! Keys are the user's code, so none is hashed, compared or dropped under the lock: see [`KeyIndex`].
+//! Keys, values and the clock are the user's code, so none of it runs under the lock.
 
 use core::borrow::Borrow;
-use core::hash::{BuildHasher, Hash};
-use core::mem;
+use core::hash::Hash;
 use core::task::{Poll, Waker};
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,14 +19,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::entry::{Change, Entry, Event};
 use super::mirror::{Entries, Mirror};
 use super::overdue::Overdue;
-use crate::collections::key_index::{EntryId, Indexed, KeyIndex, Scan, Search};
+use super::store::Store;
+use crate::collections::key_index::EntryId;
 use crate::key::Key;
-use crate::key::hasher::DefaultHashBuilder;
 use crate::leases::{Cause, Leases};
 use crate::patterns::changes::{Feed, Later, Next, Source};
 use crate::patterns::remote::{Listing, Sink};
 use crate::sync::Lock;
 use crate::sync::close_signal::CloseListener;
+use crate::sync::on_drop::OnDrop;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::weak_waker;
 use crate::timers::Timer;
@@ -36,17 +39,21 @@ pub(super) struct Directory<K: Key, V> {
     pub(super) leases: Leases<K>,
     /// `None` for an in-process registry.
     pub(super) mirror: Option<Mirror<K, V>>,
-    hasher: DefaultHashBuilder,
+    /// Its entries change only under the lock of `state`.
+    store: Store<K, V>,
     state: Lock<State<K, V>>,
 }
 
 /// Plain data under the lock.
 struct State<K: Key, V> {
-    entries: KeyIndex<Entry<K, V>>,
+    /// The number of entries in the store.
+    len: usize,
+    /// The serial of the latest id.
+    last_serial: u64,
+    /// The entries that threads are about to add; see [`Directory::insert`].
+    announced: Vec<(EntryId, Entry<K, V>)>,
     /// The entries that belong to other processes.
     foreign: BTreeSet<EntryId>,
-    /// How many entries have been removed.
-    removed: u64,
     overdue: Overdue<EntryId>,
     /// When the overdue entries are looked at next.
     timer: Timer,
@@ -59,70 +66,92 @@ struct State<K: Key, V> {
 
 type Changed<K, V> = Later<Change<K, V>>;
 
-impl<K: Key, V> Indexed for State<K, V> {
-    type Value = Entry<K, V>;
-    type Candidate = Entry<K, V>;
-
-    fn index(&self) -> &KeyIndex<Entry<K, V>> {
-        &self.entries
-    }
-
-    fn candidate(entry: &Entry<K, V>) -> Entry<K, V> {
-        entry.clone()
-    }
+/// Which process has registered an entry.
+#[derive(Clone, Copy, PartialEq)]
+enum Origin {
+    Local,
+    Foreign,
 }
 
 impl<K: Key, V> State<K, V> {
-    fn entry(&self, id: EntryId) -> Option<&Entry<K, V>> {
-        self.entries.get(self.entries.position(id)?)
+    /// Returns an id that no entry or request has had.
+    fn new_id(&mut self, hash: u64) -> EntryId {
+        self.last_serial += 1;
+        EntryId { hash, serial: self.last_serial }
     }
 
-    fn all(&self) -> Vec<Entry<K, V>> {
-        self.entries.iter().map(|(_, entry)| entry.clone()).collect()
+    /// Withdraws an announced entry, and returns whether it was still announced.
+    fn withdraw(&mut self, id: EntryId) -> bool {
+        let at = self.announced.iter().position(|(other, _)| *other == id);
+        // This drops no key or value, as the thread that has announced the entry still has a clone.
+        at.map(|at| self.announced.swap_remove(at)).is_some()
     }
 
     /// Sends an event to the watchers.
     fn send(&mut self, event: Event<K, V>, later: &mut Changed<K, V>) {
-        self.feed.send(|number| Change { number, event }, self.entries.len(), later);
+        self.feed.send(|number| Change { number, event }, self.len, later);
     }
 
-    /// Adds an entry, and wakes the requests that wait for its key.
-    fn add(&mut self, hash: u64, entry: Entry<K, V>, later: &mut Changed<K, V>) -> EntryId {
-        let at = self.entries.insert(hash, entry.clone());
+    /// Reports an entry that the store has gained, and wakes the requests that wait for its key.
+    fn added(&mut self, hash: u64, entry: Entry<K, V>, later: &mut Changed<K, V>) {
+        self.len += 1;
         let [first, last] = [0, u64::MAX].map(|serial| EntryId { hash, serial });
         let finders = self.finders.range_mut(first..=last);
         later.wakers.extend(finders.filter_map(|(_, waker)| waker.take()));
         self.send(Event::Set(entry), later);
-        self.entries.id(at)
+    }
+
+    /// Reports an entry that the store has lost.
+    fn removed(
+        &mut self,
+        id: EntryId,
+        entry: Entry<K, V>,
+        cause: Cause,
+        later: &mut Changed<K, V>,
+    ) {
+        self.len -= 1;
+        self.overdue.remove(id);
+        self.foreign.remove(&id);
+        self.send(Event::Removed(entry, cause), later);
+        self.close_if_over(later);
     }
 
     /// Removes an entry, if it is there.
-    fn remove(&mut self, id: EntryId, cause: Cause, later: &mut Changed<K, V>) {
-        self.overdue.remove(id);
-        if let Some(at) = self.entries.position(id) {
-            let entry = self.entries.remove(at);
-            self.removed += 1;
-            self.foreign.remove(&id);
-            self.send(Event::Removed(entry, cause), later);
-            self.close_if_over(later);
+    fn remove(
+        &mut self,
+        store: &Store<K, V>,
+        id: EntryId,
+        cause: Cause,
+        later: &mut Changed<K, V>,
+    ) {
+        if let Some(entry) = store.remove(id) {
+            self.removed(id, entry, cause, later);
         }
     }
 
     /// Removes an entry that was overdue, with the cause of its lease's end.
-    fn remove_overdue(&mut self, id: EntryId, later: &mut Changed<K, V>) {
-        let cause = self.entry(id).and_then(|entry| entry.lease().cause());
-        self.remove(id, cause.unwrap_or(Cause::Expired), later);
+    fn remove_overdue(&mut self, store: &Store<K, V>, id: EntryId, later: &mut Changed<K, V>) {
+        if let Some(entry) = store.remove(id) {
+            let cause = entry.lease().cause().unwrap_or(Cause::Expired);
+            self.removed(id, entry, cause, later);
+        }
     }
 
     /// Closes the feed of changes if the directory is closed and has no local entries.
     fn close_if_over(&mut self, later: &mut Changed<K, V>) {
-        if self.is_closed && self.entries.len() == self.foreign.len() {
+        if self.is_closed && self.len == self.foreign.len() {
             self.feed.close(later);
         }
     }
 
-    fn snapshot(&self, missed: u64) -> Change<K, V> {
-        let entries = self.all();
+    fn all(&self, store: &Store<K, V>) -> Vec<Entry<K, V>> {
+        let mut entries = Vec::with_capacity(self.len);
+        store.copy_to(&mut entries);
+        entries
+    }
+
+    fn snapshot(&self, store: &Store<K, V>, missed: u64) -> Change<K, V> {
+        let entries = self.all(store);
         Change { number: self.feed.number(), event: Event::Snapshot { entries, missed } }
     }
 }
@@ -136,16 +165,17 @@ impl<K: Key, V: Send + Sync + 'static> CloseListener for Directory<K, V> {
 impl<K: Key, V> Directory<K, V> {
     pub(super) fn new(leases: Leases<K>, mirror: Option<Mirror<K, V>>) -> Self {
         let state = State {
-            entries: KeyIndex::new(),
+            len: 0,
+            last_serial: 0,
+            announced: Vec::new(),
             foreign: BTreeSet::new(),
-            removed: 0,
             overdue: Overdue::new(KEEP_OVERDUE),
             timer: Timer::default(),
             feed: Feed::new(),
             finders: BTreeMap::new(),
             is_closed: false,
         };
-        Self { leases, mirror, hasher: DefaultHashBuilder::default(), state: Lock::new(state) }
+        Self { leases, mirror, store: Store::new(), state: Lock::new(state) }
     }
 
     pub(super) fn set_keep_overdue(&self, limit: Duration) {
@@ -158,11 +188,7 @@ impl<K: Key, V> Directory<K, V> {
         K: Borrow<Q>,
         Q: Hash + Eq + ?Sized,
     {
-        let has_key = |entry: &Entry<K, V>| entry.key().borrow() == key;
-        match Search::new(self.hasher.hash_one(key)).scan(|| self.state.lock(), drop, has_key) {
-            Scan::Match(_, entry) => Some(entry),
-            Scan::End(_) => None,
-        }
+        self.store.get(key)
     }
 
     /// Returns the entry of a key, if its lease is valid.
@@ -175,11 +201,18 @@ impl<K: Key, V> Directory<K, V> {
     }
 
     pub(super) fn entries(&self) -> Vec<Entry<K, V>> {
-        self.state.lock().all()
+        self.state.lock().all(&self.store)
     }
 
     pub(super) fn len(&self) -> usize {
-        self.state.lock().entries.len()
+        self.state.lock().len
+    }
+
+    pub(super) fn shrink_to_fit(&self) {
+        self.store.shrink_to_fit();
+        let now = self.leases.time();
+        self.state.lock().overdue.shrink_to_fit(now);
+        self.leases.shrink_to_fit();
     }
 }
 
@@ -189,90 +222,101 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
         if let Some(mirror) = &self.mirror {
             mirror.supersede(entry.lease());
         }
-        self.insert(entry, false)
+        self.insert(entry, Origin::Local)
     }
 
-    /// Adds an entry, in place of any earlier one of its key.
+    /// Adds an entry, in place of any earlier one of its key. If the lease has ended by now, nothing is entered.
     ///
-    /// If the lease is over by now, nothing is entered: the key may have had a later owner since.
-    fn insert(self: &Arc<Self>, entry: Entry<K, V>, is_foreign: bool) -> Option<EntryId> {
-        let token = entry.lease().token();
-        let hash = self.hasher.hash_one(entry.key());
-        let mut search = Search::new(hash);
-        let has_key = |other: &Entry<K, V>| other.key() == entry.key();
-        let mut former = None;
-        // How many entries had been removed when the lease was found valid.
-        let mut valid_at = None;
-        let mut later = Later::new();
-        let mut state = loop {
-            // 1. Compare all entries of this hash.
-            let mut state = match search.scan(|| self.state.lock(), drop, has_key) {
-                Scan::End(state) => state,
-                Scan::Match(id, other) => {
-                    // It has ended, has a larger token, or this process has not yet heard of its end.
-                    let cause = other.lease().check().err().map_or(Cause::Gone, |it| it.cause);
-                    former = Some((id, cause, other.lease().token()));
-                    continue;
-                }
-            };
-            // 2. Check the lease. If no entry is removed after that, no later owner can have come and gone.
-            if valid_at == Some(state.removed) {
-                break state;
+    /// The thread can be paused at any point, while later owners of the key come and go. So it announces the entry before it
+    /// checks the lease. If the lease is valid then, each later owner finds the announcement, and withdraws it before it
+    /// appears. No step is repeated, so other keys cannot starve a registration.
+    fn insert(self: &Arc<Self>, entry: Entry<K, V>, origin: Origin) -> Option<EntryId> {
+        let hash = self.store.hash(entry.key());
+
+        // 1. Collect the entries that may have the key, and announce this one.
+        let mut state = self.state.lock();
+        let id = state.new_id(hash);
+        let mut others = self.store.with_hash(hash);
+        for (other_id, other) in &state.announced {
+            if other_id.hash == hash {
+                others.push((*other_id, other.clone()));
             }
-            valid_at = Some(state.removed);
-            let id = state.entries.unused_id(hash);
-            drop(state);
-            if entry.lease().check().is_err() {
+        }
+        state.announced.push((id, entry.clone()));
+        drop(state);
+        let unless_entered = OnDrop(|| _ = self.state.lock().withdraw(id));
+
+        // 2. Without the lock, find the key's former owners, and check the lease.
+        let mut formers = Vec::new();
+        for (other_id, other) in others {
+            if other.key() != entry.key() {
+                continue;
+            }
+            // The tokens are equal if a foreign entry returns after an outage.
+            if other.lease().token() > entry.lease().token() {
                 return Some(id);
             }
-        };
-        // 3. None of this has changed, and nothing can change before the lock is free.
-        if state.is_closed && !is_foreign {
+            // It has ended, or this process has not yet heard of its end.
+            formers
+                .push((other_id, other.lease().check().err().map_or(Cause::Gone, |it| it.cause)));
+        }
+        if entry.lease().check().is_err() {
+            return Some(id);
+        }
+
+        // 3. Enter it, unless a later owner has appeared.
+        let mut later = Later::new();
+        let mut state = self.state.lock();
+        unless_entered.cancel();
+        let is_latest = state.withdraw(id);
+        if state.is_closed && origin == Origin::Local {
             return None;
         }
-        // The tokens are equal if a foreign entry returns after an outage.
-        let id = if former.is_none_or(|(.., former)| former <= token) {
-            if let Some((former, cause, _)) = former {
-                state.remove(former, cause, &mut later);
-            }
-            let id = state.add(hash, entry, &mut later);
-            state.foreign.extend(is_foreign.then_some(id));
-            id
+        if !is_latest {
+            return Some(id);
+        }
+        // A former owner that is still announced never appears. At most one of the others is in the store.
+        formers.retain(|(former, _)| !state.withdraw(*former) && self.store.contains(*former));
+        if let Some(&(former, cause)) = formers.first() {
+            let replaced = self.store.replace(former, id, entry.clone());
+            state.removed(former, replaced, cause, &mut later);
         } else {
-            state.entries.unused_id(hash)
-        };
+            self.store.insert(id, entry.clone());
+        }
+        state.added(hash, entry.clone(), &mut later);
+        if origin == Origin::Foreign {
+            state.foreign.insert(id);
+        }
         drop(state);
-        self.follow(id);
+        self.follow(id, &entry);
         later.run();
         Some(id)
     }
 
     /// Replaces the value of an entry, and returns the number of that change. `None`: its lease has ended.
     pub(super) fn replace(&self, id: EntryId, value: V) -> Option<u64> {
-        let entry = self.entry(id)?.with(value);
+        let entry = self.store.entry(id)?.with(value);
         let mut later = Later::new();
         let mut state = self.state.lock();
-        let is_held = !state.overdue.contains(id);
-        let present = state.entries.position(id).filter(|_| is_held);
-        let replaced = present.map(|at| mem::replace(&mut state.entries[at], entry.clone()));
-        let is_replaced = replaced.is_some();
-        if is_replaced {
-            state.send(Event::Set(entry), &mut later);
+        if state.overdue.contains(id) || !self.store.contains(id) {
+            return None;
         }
+        let replaced = self.store.replace(id, id, entry.clone());
+        state.send(Event::Set(entry), &mut later);
         let number = state.feed.number();
         drop(state);
         later.run();
-        is_replaced.then_some(number)
-    }
-
-    fn entry(&self, id: EntryId) -> Option<Entry<K, V>> {
-        self.state.lock().entry(id).cloned()
+        drop(replaced);
+        Some(number)
     }
 
     /// Registers the directory with the lease of an entry, to remove the entry when the lease ends.
-    fn follow(self: &Arc<Self>, id: EntryId) {
-        let Some(entry) = self.entry(id) else { return };
-        let waker = weak_waker(Arc::downgrade(self), move |directory| directory.follow(id));
+    fn follow(self: &Arc<Self>, id: EntryId, entry: &Entry<K, V>) {
+        let waker = weak_waker(Arc::downgrade(self), move |directory| {
+            if let Some(entry) = directory.store.entry(id) {
+                directory.follow(id, &entry);
+            }
+        });
         if let Some(cause) = entry.lease().wake_when_over(&waker) {
             self.end(id, cause, entry.term());
         }
@@ -282,20 +326,21 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
     fn end(self: &Arc<Self>, id: EntryId, cause: Cause, term: Duration) {
         let (now, mut later) = (self.leases.time(), Later::new());
         let mut state = self.state.lock();
-        let entry = state.entry(id).filter(|_| !state.overdue.contains(id)).cloned();
-        let is_overdue = entry.is_some()
-            && matches!(cause, Cause::Expired | Cause::Unreachable)
-            && !state.is_closed
-            && state.overdue.add(id, now, term);
-        if is_overdue && cause == Cause::Unreachable {
-            // An outage says nothing about the owner, however few entries it affects.
-            state.overdue.keep(id, now);
+        if state.overdue.contains(id) {
+            return;
         }
-        match entry {
-            Some(entry) if is_overdue => state.send(Event::Overdue(entry), &mut later),
-            Some(_) => state.remove(id, cause, &mut later),
-            // Removed before, or overdue already.
-            None => {}
+        let may_stay = matches!(cause, Cause::Expired | Cause::Unreachable) && !state.is_closed;
+        let entry = if may_stay { self.store.entry(id) } else { None };
+        let overdue = entry.filter(|_| state.overdue.add(id, now, term));
+        let is_overdue = overdue.is_some();
+        if let Some(entry) = overdue {
+            if cause == Cause::Unreachable {
+                // An outage says nothing about the owner, however few entries it affects.
+                state.overdue.keep(id, now);
+            }
+            state.send(Event::Overdue(entry), &mut later);
+        } else {
+            state.remove(&self.store, id, cause, &mut later);
         }
         drop(state);
         if is_overdue {
@@ -310,9 +355,9 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
         let (now, mut later) = (self.leases.time(), Later::new());
         let mut state = self.state.lock();
         state.timer.clear();
-        let entries = state.entries.len();
+        let entries = state.len;
         for id in state.overdue.due(now, entries) {
-            state.remove_overdue(id, &mut later);
+            state.remove_overdue(&self.store, id, &mut later);
         }
         let next = state.overdue.next(now);
         drop(state);
@@ -337,7 +382,7 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
         state.is_closed = true;
         state.timer.clear();
         for id in state.overdue.take() {
-            state.remove_overdue(id, &mut later);
+            state.remove_overdue(&self.store, id, &mut later);
         }
         later.wakers.extend(state.finders.values_mut().filter_map(Option::take));
         state.close_if_over(&mut later);
@@ -349,9 +394,9 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
 
     /// Registers a request, which is woken when its key gets an owner. `false`: no key gets one any more.
     pub(super) fn wait_for(&self, key: &K, id: &mut Option<EntryId>, waker: &Waker) -> bool {
-        let (hash, waker) = (self.hasher.hash_one(key), waker.clone());
+        let (hash, waker) = (self.store.hash(key), waker.clone());
         let mut state = self.state.lock();
-        let id = *id.get_or_insert_with(|| state.entries.unused_id(hash));
+        let id = *id.get_or_insert_with(|| state.new_id(hash));
         let replaced = state.finders.insert(id, Some(waker));
         let is_open = !state.is_closed;
         drop(state);
@@ -370,7 +415,7 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
     /// Adds a watcher.
     pub(super) fn watch(self: &Arc<Self>) -> Subscription<K, V> {
         let mut state = self.state.lock();
-        let snapshot = state.snapshot(0);
+        let snapshot = state.snapshot(&self.store, 0);
         let reader = state.feed.watch(snapshot);
         drop(state);
         Subscription { directory: self.clone(), reader }
@@ -387,7 +432,7 @@ impl<K: Key, V: Send + Sync + 'static> Sink for Directory<K, V> {
 
 impl<K: Key, V: Send + Sync + 'static> Entries<K, V> for Arc<Directory<K, V>> {
     fn add(&self, entry: Entry<K, V>) -> Option<EntryId> {
-        self.insert(entry, true)
+        self.insert(entry, Origin::Foreign)
     }
 
     fn set(&self, id: EntryId, value: V) {
@@ -396,7 +441,7 @@ impl<K: Key, V: Send + Sync + 'static> Entries<K, V> for Arc<Directory<K, V>> {
 
     fn remove(&self, id: EntryId) {
         let mut later = Later::new();
-        self.state.lock().remove(id, Cause::Gone, &mut later);
+        self.state.lock().remove(&self.store, id, Cause::Gone, &mut later);
         later.run();
     }
 }
@@ -415,7 +460,7 @@ impl<K: Key, V: Send + Sync + 'static> Source<Change<K, V>> for Subscription<K, 
         let change = match state.feed.next(self.reader) {
             Next::Change(change) => Poll::Ready(Some(change)),
             Next::Snapshot { missed, obsolete } => {
-                let snapshot = state.snapshot(missed);
+                let snapshot = state.snapshot(&self.directory.store, missed);
                 drop(state);
                 drop(obsolete);
                 return Poll::Ready(Some(snapshot));

@@ -30,6 +30,7 @@ mod find;
 mod mirror;
 mod overdue;
 mod provider;
+mod store;
 
 use core::borrow::Borrow;
 use core::fmt;
@@ -57,7 +58,7 @@ pub use provider::{Provider, Register, Registration};
 /// A map in which each entry has one owner, and is removed when that owner's lease ends. Clones share the registry.
 ///
 /// [`Registry::new`] has string keys; for others, use `Registry::<u64, _>::default()`. For a custom configuration or
-/// clock, use `Registry::from(leases)` with leases that nothing else uses.
+/// clock, or a [`LeasedMap`](crate::LeasedMap) that the registrations guard, use `Registry::from(leases)`.
 ///
 /// # Example
 ///
@@ -188,6 +189,9 @@ impl<K: Key, V: Send + Sync + 'static> Default for Registry<K, V> {
 /// Creates a registry whose entries are held under `leases`. If their table is swept by hand, those sweeps remove
 /// expired entries.
 ///
+/// A [`LeasedMap`](crate::LeasedMap) on the same leases accepts the [`Registration`]s. Acquire the registry's keys in no other
+/// way: such a lease has no entry, but keeps providers waiting. [`close`](Registry::close) closes the leases.
+///
 /// # Panics
 ///
 /// Panics if the leases are remote: use [`Registry::on`].
@@ -244,6 +248,8 @@ impl<K: Key, V: Send + Sync + 'static> Registry<K, V> {
     }
 
     /// Returns the entry of a key, if it has an owner with a valid lease.
+    ///
+    /// It briefly locks one of 64 stripes, so it waits neither for a whole snapshot nor for calls on keys in other stripes.
     ///
     /// # Example
     ///
@@ -420,6 +426,40 @@ impl<K: Key, V: Send + Sync + 'static> Registry<K, V> {
     /// ```
     pub fn revoke(&self, key: impl IntoKey<K>, grace: Duration) -> Reply<Result<(), RevokeError>> {
         self.owners.directory.leases.revoke(key, grace)
+    }
+
+    /// Gives the memory that a burst of entries has left behind back to the OS.
+    ///
+    /// It covers the table of entries and the leases, for which [`Leases::shrink_to_fit`] says when to call it and what
+    /// stays. Other threads can use the registry meanwhile, and no entry, token, waiter or watcher is affected. The call
+    /// blocks its own thread, so keep it off an async executor.
+    ///
+    /// Removed entries are freed at once, but the allocator may keep their memory. The
+    /// [manual](crate::docs::operations#after-a-burst) says how to get that back.
+    ///
+    /// # Panics
+    ///
+    /// If the clock panics, or a key when it is cloned or dropped. The registry stays usable, and a later call continues.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::registry::Registry;
+    /// use std::time::Duration;
+    ///
+    /// let rooms = Registry::<u64, ()>::default();
+    /// let node = rooms.provider("node 1", Duration::from_secs(30));
+    /// let mut open = Vec::new();
+    /// for room in 0..5_000 {
+    ///     open.push(node.register(room, ()).wait()?);
+    /// }
+    /// open.truncate(1);
+    /// rooms.shrink_to_fit();
+    /// assert!(rooms.get(&0).is_some());
+    /// # Ok::<(), leasehold::AcquireError>(())
+    /// ```
+    pub fn shrink_to_fit(&self) {
+        self.owners.directory.shrink_to_fit();
     }
 
     /// Closes the registry, so that waiting and future requests fail. Entries stay until their leases end. After the

@@ -104,6 +104,13 @@ impl<Id: Ord + Copy> Overdue<Id> {
         due
     }
 
+    /// Forgets the expiries that no later decision counts, and frees their memory.
+    pub(super) fn shrink_to_fit(&mut self, now: Duration) {
+        let earliest = self.new.values().min().unwrap_or(&now);
+        self.recent.retain(|Reverse(until)| until > earliest);
+        self.recent.shrink_to_fit();
+    }
+
     /// Returns when to look at the entries again.
     pub(super) fn next(&self, now: Duration) -> Option<Duration> {
         if self.new.is_empty() {
