@@ -13,9 +13,10 @@ use std::time::Duration;
 use crate::support::table::*;
 use crate::support::{Task, World};
 use leasehold::claims::{Claims, PushOptions};
+use leasehold::registry::{FoundOrRegistered, Registry};
 use leasehold::table::{Causes, EndCause, Revoke};
 use leasehold::wheel::Wheel;
-use leasehold::{Flights, KeyedLock, KeyedRwLock, LeasedMap, Leases, Pool};
+use leasehold::{Flights, KeyedLock, KeyedRwLock, LeasedMap, Leases, Pool, Reply};
 
 struct Counting;
 
@@ -455,4 +456,28 @@ fn an_update_of_a_few_keys_allocates_only_for_their_values() {
     assert_eq!(allocations_in(100, set), 100);
     // The second is for the slice that the closure gets.
     assert_eq!(allocations_in(100, || map.update_all(&both, |_| ()).unwrap()), 200);
+}
+
+#[test]
+fn a_reply_that_is_ready_needs_no_waker() {
+    // The one allocation is the reply's own.
+    assert_eq!(allocations_in(100, || assert_eq!(Reply::new(async { 7 }).wait(), 7)), 100);
+    let with_timeout = || assert_eq!(Reply::new(async { 7 }).wait_timeout(TERM), Some(7));
+    assert_eq!(allocations_in(100, with_timeout), 100);
+}
+
+#[test]
+fn finding_a_valid_entry_allocates_nothing() {
+    let registry = Registry::<u64, u64>::from(World::new().leases);
+    let node = registry.provider("node", TERM);
+    let _owned = node.register(1, 10).wait().unwrap();
+    let mut cx = Context::from_waker(Waker::noop());
+    let allocations = allocations_in(100, || {
+        assert!(registry.get(&1).is_some() && registry.find(1).timeout(TERM).wait().is_ok());
+        let waited = node.find_or_register(1, 20).timeout(TERM).wait();
+        assert!(matches!(waited, Ok(FoundOrRegistered::Found(_))));
+        let polled = Pin::new(&mut node.find_or_register(1, 20)).poll(&mut cx);
+        assert!(matches!(polled, Poll::Ready(Ok(FoundOrRegistered::Found(_)))));
+    });
+    assert_eq!(allocations, 0);
 }

@@ -8,7 +8,7 @@ use super::flights::{Flights, Follower, Join, Leader};
 use super::leadership::{Campaign, Candidate, Election, FindLeader};
 use super::map::LeasedMap;
 use super::reads::{ReadLease, Reading};
-use super::registry::{Entry, Find, Provider, Register, Registration, Registry};
+use super::registry::{Entry, Find, FindOrRegister, Provider, Register, Registration, Registry};
 use super::runner::{Job, Running};
 use super::shards::{Member, Shards};
 use crate::key::Key;
@@ -39,6 +39,7 @@ unwind_safe! {
     [K: Key, V: Send + Sync + RefUnwindSafe] Register<K, V>;
     [K: Key, V: Send + Sync + RefUnwindSafe] Registration<K, V>;
     [K: Key, V: Send + Sync + RefUnwindSafe] Find<K, V>;
+    [K: Key, V: Send + Sync + RefUnwindSafe] FindOrRegister<K, V>;
     [K: Key, V: RefUnwindSafe] Entry<K, V>;
     [T: RefUnwindSafe] Changes<T>;
 

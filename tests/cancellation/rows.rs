@@ -13,7 +13,7 @@ use leasehold::clock::ManualClock;
 use leasehold::flights::{Join, Turn};
 use leasehold::leadership::Election;
 use leasehold::reads::ReadLease;
-use leasehold::registry::{Event, Registry};
+use leasehold::registry::{Event, FoundOrRegistered, Registry};
 use leasehold::shards::Shards;
 use leasehold::{
     Cause, Flights, Holder, KeyedLock, KeyedRwLock, Lease, Leases, LockedMap, Sessions,
@@ -92,6 +92,7 @@ pub(super) const ROWS: &[Row] = &[
     Row::new("Changes::recv_async", DEFAULT, recv_change),
     Row::new("register", ALL, register),
     Row::new("find", DEFAULT, find),
+    Row::new("find_or_register", ALL, find_or_register),
     // A member keeps its requests between two calls, until its membership expires.
     Row { delay: TERM.saturating_mul(3), ..Row::new("Member::recv_async", ALL, recv_shard) },
     Row::new("next", LOCAL, next),
@@ -419,6 +420,28 @@ fn find(site: &mut Site) -> Scene {
     Scene::new(register, async move |_| assert_eq!(registry.find(1).await.unwrap().value(), &7))
         .stream(move |_| watched.watch())
         .audit(|| drop(entry))
+}
+
+/// The key is held without an entry. In another process, its value does not decode.
+fn find_or_register(site: &mut Site) -> Scene {
+    let leases = site.leases();
+    let (registries, key): ([Registry<String, u64>; 3], _) = if site.is_local() {
+        (for_each_party(leases[OWNER].clone().into()), "mail")
+    } else {
+        let open = |leases| Registry::on(leases, "services").wait().unwrap();
+        (leases.each_ref().map(open), "registry/services/mail")
+    };
+    let held = leases[OWNER].holder("owner", LONG).acquire(key).wait().unwrap();
+    let providers = [0, 1].map(|waiter| registries[waiter].provider(NAMES[waiter], TERM));
+    let request = async move |waiter: usize| match providers[waiter]
+        .find_or_register("mail", 1)
+        .await
+        .unwrap()
+    {
+        FoundOrRegistered::Found(entry) => assert_eq!(entry.value(), &1),
+        FoundOrRegistered::Registered(owned) => assert_whole_term(owned.remaining()),
+    };
+    Scene::new(|| drop(held), request).stream(move |party| registries[party].watch())
 }
 
 /// The owner stays a member. So a newcomer can get a free shard in the poll that wakes another member.

@@ -1,10 +1,12 @@
 //! Loom models of the registry: the real code, under every schedule that loom explores within its bound on preemptions.
 //! Run with `RUSTFLAGS="--cfg leasehold_loom"`, in release.
 
+use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use leasehold::clock::ManualClock;
-use leasehold::registry::{Change, Changes, Event, Provider, Registry};
+use leasehold::registry::FoundOrRegistered::{Found, Registered};
+use leasehold::registry::{Change, Changes, Event, Provider, Registration, Registry};
 use leasehold::table::LeaseTable;
 use leasehold::{AcquireError, Cause, Leases};
 use loom::thread;
@@ -194,4 +196,115 @@ fn a_value_that_is_entered_late_against_the_next_owner() {
             outcomes.reach("done");
         });
     }
+}
+
+// ---- lookups ------------------------------------------------------------------------------------------
+
+/// Keys that are equal modulo 100 have one hash.
+#[derive(Clone, PartialEq, Eq)]
+struct Twin(u64);
+
+impl Hash for Twin {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        hasher.write_u64(self.0 % 100);
+    }
+}
+
+/// Explores a race against lookups of a key: alone, and behind an entry with an equal hash that is removed meanwhile.
+fn explore_lookups(
+    expected: &[&'static str],
+    change: fn(&ManualClock, Provider<Twin, u64>, Registration<Twin, u64>) -> Racer,
+) {
+    for collides in [false, true] {
+        explore(2, expected, move |outcomes| {
+            let clock = ManualClock::new();
+            let table = LeaseTable::builder().shards(1).hasher(Identity).clock(clock.clone());
+            let registry = Registry::from(Leases::from(table.sweep_by_hand().build().unwrap()));
+            let node = registry.provider("node", TERM);
+            let twin = collides.then(|| node.register(Twin(101), 9).wait().unwrap());
+            let owned = node.register(Twin(1), 1).wait().unwrap();
+            let mut changes = registry.watch();
+            changes.try_recv();
+            let change = change(&clock, node, owned);
+            let reader = registry.clone();
+            let (_kept, outcome) = outcomes.race_two(
+                move || {
+                    let kept = change();
+                    drop(twin);
+                    kept
+                },
+                move || {
+                    let received = changes.try_recv().map(|change| change.event);
+                    let value = reader.get_or_overdue(&Twin(1)).map(|entry| *entry.value());
+                    if matches!(received, Some(Event::Set(_) | Event::Removed(..))) {
+                        assert_ne!(value, Some(1), "it misses a change that a watcher has");
+                    }
+                    format!("{value:?}")
+                },
+            );
+            outcomes.reach(outcome);
+        });
+    }
+}
+
+/// Changes the entry, and returns the registration that must stay.
+type Racer = Box<dyn FnOnce() -> Option<Registration<Twin, u64>> + Send>;
+
+#[test]
+fn a_lookup_against_a_new_owner_finds_one_of_the_two() {
+    explore_lookups(&["Some(1)", "Some(2)"], |clock, node, former| {
+        clock.advance(RECLAIMED);
+        assert!(former.check().is_err(), "its entry is overdue");
+        Box::new(move || node.register(Twin(1), 2).if_free().wait().ok())
+    });
+}
+
+#[test]
+fn a_lookup_against_a_new_value_finds_one_of_the_two() {
+    explore_lookups(&["Some(1)", "Some(2)"], |_, _, owned| {
+        Box::new(move || owned.set(2).ok().map(|()| owned))
+    });
+}
+
+#[test]
+fn a_lookup_against_a_removal_finds_no_other_key() {
+    explore_lookups(&["Some(1)", "None"], |_, _, owned| {
+        Box::new(move || {
+            drop(owned);
+            None
+        })
+    });
+}
+
+// ---- find_or_register ---------------------------------------------------------------------------------
+
+#[test]
+fn of_two_requests_for_a_free_key_one_registers_and_the_other_finds_it() {
+    explore(2, &["1", "2"], |outcomes| {
+        let world = World::new();
+        let request = |value| {
+            let request = world.provider("node").find_or_register(1, value);
+            move || request.wait().unwrap()
+        };
+        match outcomes.race_two(request(1), request(2)) {
+            (Found(entry), Registered(owned)) | (Registered(owned), Found(entry)) => {
+                assert_eq!(entry.lease().token(), owned.token());
+                drop(owned);
+                assert!(world.provider("next").register(1, 3).if_free().wait().is_ok());
+                outcomes.reach(entry.value());
+            }
+            other => panic!("{other:?}"),
+        }
+    });
+}
+
+#[test]
+fn a_request_against_an_owner_that_leaves_at_once_is_not_stranded() {
+    explore(2, &["found", "registered"], |outcomes| {
+        let world = World::new();
+        let brief = world.provider("brief").register(1, 1).if_free();
+        let request = world.provider("node").find_or_register(1, 2);
+        let ((), outcome) = outcomes.race_two(move || drop(brief.wait()), move || request.wait());
+        outcomes.reach(if matches!(outcome.unwrap(), Found(_)) { "found" } else { "registered" });
+    });
 }

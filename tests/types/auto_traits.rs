@@ -77,6 +77,8 @@ fn with_thread_safe_values() {
         leadership::Leader<V>,
         leadership::Leadership<V>,
         registry::Find<K, V>,
+        registry::FindOrRegister<K, V>,
+        registry::FoundOrRegistered<K, V>,
         registry::Provider<K, V>,
         registry::Register<K, V>,
         registry::Registration<K, V>,

@@ -53,6 +53,7 @@ fn patterns() {
         spawn!(any::<Candidate<V>>().campaign(any()));
         spawn!(any::<Election<V>>().observe().recv_async());
         spawn!(any::<Provider<K, V>>().register(any::<K>(), any()));
+        spawn!(any::<Provider<K, V>>().find_or_register(any::<K>(), any()));
         spawn!(any::<Registry<K, V>>().watch().recv_async());
         spawn!(any::<Registry<K, V>>().watch().next());
         spawn!(any::<ReadLease<V, K>>().read_or_async(|_| 1, async |_| 2));

@@ -102,6 +102,8 @@ fn like_an_arc() {
         registry::Register<K, V>,
         registry::Registration<K, V>,
         registry::Find<K, V>,
+        registry::FindOrRegister<K, V>,
+        registry::FoundOrRegistered<K, V>,
         registry::Entry<K, V>,
         registry::Changes<registry::Change<K, V>>,
         leadership::Election<V>,

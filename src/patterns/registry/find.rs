@@ -13,7 +13,7 @@ use crate::collections::key_index::EntryId;
 use crate::key::Key;
 use crate::sync::block_on::block_until;
 use crate::sync::std_arc::Arc;
-use crate::timers::Timeout;
+use crate::timers::{Timebase, Timeout};
 
 /// A future that completes with a key's entry once it is registered. Await it in a task, or [wait](Self::wait) for it
 /// in a thread. Created by [`Registry::find`](super::Registry::find).
@@ -68,18 +68,26 @@ impl<K: Key, V: Send + Sync + 'static> Find<K, V> {
     ///
     /// See [`Registry::find`](super::Registry::find).
     pub fn wait(mut self) -> Found<K, V> {
+        if let Some(entry) = self.valid_entry() {
+            return Ok(entry);
+        }
         let until = self.timeout.take_deadline();
         block_until(pin!(self), until).unwrap_or(Err(FindError::TimedOut))
     }
 
-    /// Returns the entry, or waits until the key has an owner.
-    fn look(&mut self, cx: &mut Context<'_>) -> Poll<Found<K, V>> {
-        if let Some(entry) = self.directory.get_valid(&self.key) {
-            return Poll::Ready(Ok(entry));
-        }
+    pub(super) fn valid_entry(&self) -> Option<Entry<K, V>> {
+        self.directory.get_valid(&self.key)
+    }
+
+    pub(super) fn timebase(&self) -> &Arc<dyn Timebase> {
+        self.directory.leases.timebase()
+    }
+
+    /// Waits until the key has an owner, after a lookup has found none.
+    pub(super) fn wait_for_owner(&mut self, cx: &mut Context<'_>) -> Poll<Found<K, V>> {
         let is_open = self.directory.wait_for(&self.key, &mut self.id, cx.waker());
         // It may have been registered in between.
-        match self.directory.get_valid(&self.key) {
+        match self.valid_entry() {
             Some(entry) => Poll::Ready(Ok(entry)),
             None if is_open => Poll::Pending,
             None => Poll::Ready(Err(FindError::Closed)),
@@ -95,7 +103,10 @@ impl<K: Key, V: Send + Sync + 'static> Future for Find<K, V> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Found<K, V>> {
         let this = self.get_mut();
-        if let Poll::Ready(found) = this.look(cx) {
+        if let Some(entry) = this.valid_entry() {
+            return Poll::Ready(Ok(entry));
+        }
+        if let Poll::Ready(found) = this.wait_for_owner(cx) {
             return Poll::Ready(found);
         }
         this.timeout.poll(this.directory.leases.timebase(), cx).map(|()| Err(FindError::TimedOut))

@@ -18,6 +18,7 @@
 //! |---|---|
 //! | register a value, and keep or replace it | [`Registry::provider`], [`Provider::register`], [`Registration`] |
 //! | get an entry, or wait until it is registered | [`Registry::get`], [`Registry::find`] |
+//! | get an entry, or else register one, as for an actor that starts on demand | [`Provider::find_or_register`] |
 //! | see every change, in order | [`Registry::watch`] |
 //! | share the registry between processes | [`Registry::on`] |
 //!
@@ -27,6 +28,7 @@ mod directory;
 mod entry;
 mod error;
 mod find;
+mod find_or_register;
 mod mirror;
 mod overdue;
 mod provider;
@@ -52,6 +54,7 @@ pub use super::changes::Changes;
 pub use entry::{Change, Entry, Event};
 pub use error::SetError;
 pub use find::{Find, FindError};
+pub use find_or_register::{FindOrRegister, FoundOrRegistered};
 pub(super) use mirror::KeyFormat;
 pub use provider::{Provider, Register, Registration};
 

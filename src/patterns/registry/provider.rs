@@ -1,11 +1,13 @@
 //! The provider of values, and the registration that keeps a value.
 
-use core::fmt;
 use core::future::{self, Future};
 use core::ops::{Deref, DerefMut};
 use core::pin::{Pin, pin};
 use core::task::{Context, Poll, ready};
 use core::time::Duration;
+use core::{array, fmt};
+
+use crossbeam_utils::CachePadded;
 
 use super::Owners;
 use super::directory::Directory;
@@ -16,6 +18,8 @@ use crate::grantor::Payload;
 use crate::key::Key;
 use crate::key::into_key::IntoKey;
 use crate::leases::{Acquire, AcquireError, Holder, Lease, Lost, Reply};
+use crate::sync::lanes::{LANES, Lanes};
+use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::Arc;
 
 /// A node or worker that registers values, all with the same term (TTL). Created by
@@ -38,35 +42,81 @@ use crate::sync::std_arc::Arc;
 /// # Ok::<(), leasehold::AcquireError>(())
 /// ```
 pub struct Provider<K: Key, V: Send + Sync + 'static> {
+    shared: Arc<Shared<K, V>>,
+}
+
+struct Shared<K: Key, V: Send + Sync + 'static> {
+    state: ProviderState<K, V>,
+    lanes: OnceBox<[OnceBox<Lane<K, V>>; LANES]>,
+}
+
+/// A copy of a provider for the threads of one [lane](crate::sync::lanes). Requests that usually only read an entry keep
+/// this alive, as a reference count that all threads write would cost more than the lookup.
+pub(super) type Lane<K, V> = Arc<CachePadded<ProviderState<K, V>>>;
+
+/// What a request needs of its provider.
+pub(super) struct ProviderState<K: Key, V: Send + Sync + 'static> {
     owners: Arc<Owners<K, V>>,
     holder: Holder<K>,
     name: Arc<str>,
     term: Duration,
 }
 
-impl<K: Key, V: Send + Sync + 'static> Clone for Provider<K, V> {
+impl<K: Key, V: Send + Sync + 'static> Clone for ProviderState<K, V> {
     fn clone(&self) -> Self {
         let Self { owners, holder, name, term } = self;
         Self { owners: owners.clone(), holder: holder.clone(), name: name.clone(), term: *term }
     }
 }
 
-impl<K: Key, V: Send + Sync + 'static> Provider<K, V> {
-    pub(super) fn new(owners: Arc<Owners<K, V>>, name: Arc<str>, term: Duration) -> Self {
-        let holder = owners.directory.leases.holder(name.clone(), term);
-        Self { owners, holder, name, term }
+impl<K: Key, V: Send + Sync + 'static> ProviderState<K, V> {
+    pub(super) fn directory(&self) -> &Arc<Directory<K, V>> {
+        &self.owners.directory
+    }
+
+    pub(super) fn register(&self, key: K, value: V) -> Register<K, V> {
+        let acquire = match &self.directory().mirror {
+            Some(mirror) => mirror
+                .first_value(&key, &value)
+                .map(|first| self.holder.acquire(key).with_value(first)),
+            None => Ok(self.holder.acquire(key)),
+        };
+        Register { provider: self.clone(), acquire, value: Some(value) }
     }
 
     /// Adds an entry for a value whose lease was granted.
-    fn enter(self, lease: Lease<K>, value: V) -> Registered<K, V> {
-        let entry = Entry::new(value, self.name, self.term, lease.watch());
-        let directory = self.owners.directory.clone();
+    fn enter(&self, lease: Lease<K>, value: V) -> Registered<K, V> {
+        let entry = Entry::new(value, self.name.clone(), self.term, lease.watch());
+        let directory = self.directory().clone();
         let id = directory.enter(entry).ok_or(AcquireError::Closed)?;
         Ok(Registration { lease, id, directory })
     }
+}
+
+impl<K: Key, V: Send + Sync + 'static> Clone for Provider<K, V> {
+    fn clone(&self) -> Self {
+        Self { shared: self.shared.clone() }
+    }
+}
+
+impl<K: Key, V: Send + Sync + 'static> Provider<K, V> {
+    pub(super) fn new(owners: Arc<Owners<K, V>>, name: Arc<str>, term: Duration) -> Self {
+        let holder = owners.directory.leases.holder(name.clone(), term);
+        let state = ProviderState { owners, holder, name, term };
+        Self { shared: Arc::new(Shared { state, lanes: OnceBox::default() }) }
+    }
+
+    /// Returns the copy for the calling thread.
+    #[inline]
+    pub(super) fn lane(&self) -> Lane<K, V> {
+        let Shared { state, lanes } = &*self.shared;
+        let lanes = lanes.get_or_init(|| array::from_fn(|_| OnceBox::default()));
+        let lane = &lanes[Lanes::Holders.current(LANES)];
+        lane.get_or_init(|| Arc::new(CachePadded::new(state.clone()))).clone()
+    }
 
     /// Returns a request to register a value under a key: await it, or [wait](Register::wait) for it. It waits until
-    /// the key has no other owner.
+    /// the key has no other owner. To use that owner's entry instead, call [`find_or_register`](Self::find_or_register).
     ///
     /// Across processes, the request fails with [`AcquireError::Failed`] if the encoded value is longer than 4,096 bytes.
     ///
@@ -87,14 +137,7 @@ impl<K: Key, V: Send + Sync + 'static> Provider<K, V> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn register(&self, key: impl IntoKey<K>, value: V) -> Register<K, V> {
-        let key = key.into_key();
-        let acquire = match &self.owners.directory.mirror {
-            Some(mirror) => mirror
-                .first_value(&key, &value)
-                .map(|first| self.holder.acquire(key).with_value(first)),
-            None => Ok(self.holder.acquire(key)),
-        };
-        Register { provider: self.clone(), acquire, value: Some(value) }
+        self.shared.state.register(key.into_key(), value)
     }
 
     /// Ends the provider permanently, and removes its entries. Its waiting and future requests fail.
@@ -103,7 +146,7 @@ impl<K: Key, V: Send + Sync + 'static> Provider<K, V> {
     ///
     /// See [`Provider`].
     pub fn end(&self) {
-        self.holder.end();
+        self.shared.state.holder.end();
     }
 
     /// Returns the provider's name.
@@ -113,7 +156,7 @@ impl<K: Key, V: Send + Sync + 'static> Provider<K, V> {
     /// See [`Registry::provider`](super::Registry::provider).
     #[must_use]
     pub fn name(&self) -> &str {
-        &self.name
+        &self.shared.state.name
     }
 }
 
@@ -150,7 +193,7 @@ impl<K: Key, V: Send + Sync + 'static> Provider<K, V> {
 /// ```
 #[must_use = "a request is sent when it is awaited or waited for"]
 pub struct Register<K: Key, V: Send + Sync + 'static> {
-    provider: Provider<K, V>,
+    provider: ProviderState<K, V>,
     /// `Err`: the key or the value cannot be stored.
     acquire: Result<Acquire<K>, AcquireError>,
     value: Option<V>,
@@ -228,7 +271,7 @@ impl<K: Key, V: Send + Sync + 'static> Future for Register<K, V> {
         let acquire = this.acquire.as_mut().map_err(|error| error.clone())?;
         let granted = ready!(Pin::new(acquire).poll(cx));
         let value = this.value.take().expect("it is taken when the lease is granted");
-        Poll::Ready(granted.and_then(|lease| this.provider.clone().enter(lease, value)))
+        Poll::Ready(granted.and_then(|lease| this.provider.enter(lease, value)))
     }
 }
 
@@ -412,6 +455,6 @@ impl<K: Key, V: Send + Sync + 'static> fmt::Debug for Registration<K, V> {
 
 impl<K: Key, V: Send + Sync + 'static> fmt::Debug for Provider<K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Provider").field("name", &self.name).finish_non_exhaustive()
+        f.debug_struct("Provider").field("name", &self.name()).finish_non_exhaustive()
     }
 }

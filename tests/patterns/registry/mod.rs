@@ -2,6 +2,8 @@
 
 mod changes;
 mod entries;
+mod lookups;
+mod on_demand;
 mod overdue;
 mod reported;
 mod simulation;

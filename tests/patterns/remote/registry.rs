@@ -1,7 +1,7 @@
 //! A registry across processes.
 
 use leasehold::grantor::Listed;
-use leasehold::registry::SetError;
+use leasehold::registry::{FoundOrRegistered, SetError};
 use leasehold::testing::faults::Trouble;
 use leasehold::{AcquireError, Cause};
 
@@ -138,4 +138,47 @@ fn only_a_response_to_the_value_itself_publishes_it() {
         cluster.wait(entry.published(), PROMISE).unwrap().unwrap_err().cause,
         Cause::Unreachable
     );
+}
+
+#[test]
+fn of_several_processes_one_registers_and_another_takes_over_after_its_crash() {
+    let (cluster, processes) = cluster::<3>(0);
+    let nodes = processes.each_ref().map(|process| registry(process).provider("node", LONG));
+    let request = |node: usize| Task::new(nodes[node].find_or_register(1, node.to_string()));
+    let value = |outcome: Option<Result<FoundOrRegistered<u64, String>, _>>| match outcome {
+        Some(Ok::<_, AcquireError>(FoundOrRegistered::Found(entry))) => entry.value().clone(),
+        other => panic!("{other:?}"),
+    };
+    let Some(Ok(FoundOrRegistered::Registered(first))) = request(0).poll() else { panic!() };
+    // The copies of the others do not have the entry yet.
+    let mut rivals = [1, 2].map(request);
+    assert!(rivals.iter_mut().all(|rival| rival.poll().is_none()));
+    cluster.pass(MOMENT);
+    assert_eq!(rivals.each_mut().map(|rival| value(rival.run())), ["0", "0"]);
+
+    processes[0].faults().set(Trouble::blocked());
+    cluster.pass(PROMISE * 2);
+    let Some(Ok(FoundOrRegistered::Registered(next))) = request(1).poll() else { panic!() };
+    assert!(next.token() > first.token());
+    let mut last = request(2);
+    assert!(last.poll().is_none());
+    cluster.pass(MOMENT);
+    assert_eq!(value(last.run()), "1");
+    drop(next);
+    cluster.pass(MOMENT);
+    assert!(now(processes[2].leases().list("")).unwrap().is_empty(), "a waiter was left behind");
+}
+
+#[test]
+fn a_single_attempt_to_find_or_register_waits_for_the_grantors_response() {
+    let (cluster, [process]) = cluster(0);
+    let node = registry(&process).provider("node", LONG);
+    process.faults().set(Trouble::none().delay(MOMENT));
+    let mut attempt = Task::waiting(node.find_or_register(1, "a".into()).timeout(Duration::ZERO));
+    for _ in 0..4 {
+        cluster.pass(MOMENT);
+    }
+    assert!(matches!(attempt.run(), Some(Ok(FoundOrRegistered::Registered(_)))));
+    let too_large = now(node.find_or_register(2, "a".repeat(5_000)));
+    assert!(matches!(too_large, Err(AcquireError::Failed(_))));
 }

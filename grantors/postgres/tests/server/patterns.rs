@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use leasehold::Leases;
 use leasehold::leadership::Election;
-use leasehold::registry::Registry;
+use leasehold::registry::{FoundOrRegistered, Registry};
 use leasehold::shards::Shards;
 use leasehold_postgres::{GuardError, guard, guard_leader};
 use tokio::time::timeout;
@@ -124,6 +124,52 @@ async fn an_observer_catches_up_on_notifications_that_were_lost_with_its_connect
     proxy.silence(false);
     proxy.cut();
     eventually("the entry", async || observer.get("mail").is_some()).await;
+}
+
+#[tokio::test]
+async fn of_requests_on_several_connections_one_registers_and_one_replaces_it_after_a_hang() {
+    const TERM: Duration = Duration::from_secs(2);
+    let mut nodes = Vec::new();
+    for name in ["ann", "bob", "carl"] {
+        let leases = open(server().port(), LONG, "on demand").await;
+        let registry = Registry::<String, String>::on(&leases, "rooms").await.unwrap();
+        nodes.push((registry.provider(name, LONG), registry));
+    }
+    let race = async || {
+        let requests = nodes.iter().cycle().take(9).map(|(node, _)| {
+            tokio::spawn(node.find_or_register("lobby", node.name().to_owned()).timeout(DEADLINE))
+        });
+        let mut owners = Vec::new();
+        let mut found = Vec::new();
+        for request in Vec::from_iter(requests) {
+            match request.await.unwrap().unwrap() {
+                FoundOrRegistered::Found(entry) => found.push(entry.lease().token()),
+                FoundOrRegistered::Registered(owned) => owners.push(owned),
+            }
+        }
+        assert_eq!(owners.len(), 1);
+        assert_eq!(found, [owners[0].token(); 8]);
+        owners.remove(0)
+    };
+    let client = server().client().await;
+    let no_waiter =
+        "SELECT WHERE NOT EXISTS (SELECT FROM leasehold.waiter WHERE space = 'on demand')";
+
+    let first = race().await;
+    until(&client, no_waiter).await;
+    let token = first.token();
+    drop(first);
+
+    let hung = nodes[0].1.provider("hung", TERM).register("lobby", String::new()).await.unwrap();
+    assert!(hung.token() > token);
+    hung.ended().await;
+    for (_, registry) in &nodes {
+        let is_gone = async || registry.refresh().await.is_ok() && registry.get("lobby").is_none();
+        eventually("the end of the hung owner", is_gone).await;
+    }
+    let next = race().await;
+    assert!(next.token() > hung.token());
+    until(&client, no_waiter).await;
 }
 
 #[tokio::test]
