@@ -3,7 +3,7 @@
 //! | Page | Contents |
 //! |---|---|
 //! | [`guide`] | choosing a type, glossary, fencing, testing, guarantees |
-//! | [`actors`] | actors and thread pools: a supervisor, a shutdown, a test |
+//! | [`actors`] | actors and thread pools: a supervisor, a shutdown, a test, actors on demand |
 //! | [`service`] | in a web service: a limit per tenant, logins, jobs, shutdown |
 //! | [`table`] | the lease table: supervised partitions, the sweeper, metrics |
 //! | [`lock`] | keyed locks that never expire, and their reports |

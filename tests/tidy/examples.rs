@@ -40,11 +40,12 @@ fn misquoted(page: &str, program: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_page_on_actors_quotes_the_crawler() {
+fn the_page_on_actors_quotes_its_examples() {
     let page = include_str!("../../docs/actors.md");
     let crawler = include_str!("../../examples/crawler.rs");
     let tests = include_str!("../../examples/crawler/tests.rs");
-    assert_none(misquoted(page, &[crawler, tests].concat()));
+    let rooms = include_str!("../../examples/rooms.rs");
+    assert_none(misquoted(page, &[crawler, tests, rooms].concat()));
     assert!(!misquoted(page, include_str!("../../examples/actors.rs")).is_empty());
 }
 
