@@ -30,6 +30,7 @@ use foldhash::fast::FixedState;
 use futures_lite::future::yield_now;
 use leasehold::claims::Claims;
 use leasehold::clock::ManualClock;
+use leasehold::registry::Registry;
 use leasehold::runner::Job;
 use leasehold::sessions::SessionToken;
 use leasehold::table::{HolderId, LeaseTable};
@@ -147,6 +148,7 @@ const OPERATIONS: &[(&str, Run)] = &[
     ("map_update", map_update),
     ("map_transfer", map_transfer),
     ("permit_acquire_drop", permit_acquire_drop),
+    ("registry_get", registry_get),
     ("claim_finish", claim_finish),
     ("runner_backlog", runner_backlog),
     ("runner_trickle", runner_trickle),
@@ -790,6 +792,19 @@ fn map_transfer(times: u64) {
             *to.get_or_insert(0) += 1;
         });
         moved.expect("they are held");
+    });
+}
+
+/// Looks up each entry once. The hasher is seeded at random, so there are enough keys to even the layout out.
+fn registry_get(times: u64) {
+    let registry = Registry::<u64, u64>::default();
+    let node = registry.provider("node", TERM);
+    let register = |key| node.register(key, 0).wait().expect("the key is free");
+    let _registrations = Vec::from_iter((0..times).map(register));
+    let mut key = 0;
+    counted(times, || {
+        black_box(*registry.get(&key).expect("it is registered").value());
+        key += 1;
     });
 }
 
