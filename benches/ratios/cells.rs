@@ -1,5 +1,6 @@
 //! The table's operations on recurring keys, against leases in other concurrent maps.
 
+use std::borrow::Cow;
 use std::cell::LazyCell;
 use std::hint::black_box;
 use std::thread;
@@ -44,28 +45,68 @@ const REFERENCES: [&str; 5] =
 
 /// Compares every operation on 1,024 keys of each type, and a grant and release on other numbers of keys.
 pub(crate) fn recurring_keys(report: &Report, pace: Pace) {
-    let all = &Operation::ALL;
     let grants = &[Operation::GrantRelease];
-    key_set::<u64>(report, pace, "key16", 16, grants);
-    key_set::<u64>(report, pace, "key1k", 1_024, all);
-    key_set::<u128>(report, pace, "key1k_u128", 1_024, all);
-    key_set::<String>(report, pace, "key1k_string", 1_024, all);
-    key_set::<u64>(report, pace, "key64k", 65_536, grants);
-    key_set::<String>(report, pace, "key64k_string", 65_536, grants);
-    key_set::<u64>(report, pace, "key1m", 1_000_000, grants);
+    let in_blocks = |count| KeySet { count, assignment: Assignment::Blocks };
+    key_set::<u64>(report, pace, "key16", in_blocks(16), grants);
+    key_type::<u64>(report, pace, "key1k");
+    key_type::<u128>(report, pace, "key1k_u128");
+    key_type::<String>(report, pace, "key1k_string");
+    key_set::<u64>(report, pace, "key64k", in_blocks(65_536), grants);
+    key_set::<String>(report, pace, "key64k_string", in_blocks(65_536), grants);
+    key_set::<u64>(report, pace, "key1m", in_blocks(1_000_000), grants);
 }
 
-/// Measures the selected cells of `count` keys, on one thread and on two.
+/// Measures every operation on 1,024 keys. Those in which each thread has its own keys also run with mixed keys.
+fn key_type<K: BenchKey>(report: &Report, pace: Pace, name: &str) {
+    let on_own_keys = &[Operation::Renew, Operation::RenewByKey, Operation::Takeover];
+    let set = |assignment| KeySet { count: 1_024, assignment };
+    key_set::<K>(report, pace, name, set(Assignment::Blocks), &Operation::ALL);
+    key_set::<K>(report, pace, &format!("{name}_mixed"), set(Assignment::Mixed), on_own_keys);
+}
+
+#[derive(Clone, Copy)]
+struct KeySet {
+    count: usize,
+    assignment: Assignment,
+}
+
+/// How the keys that are a thread's own relate to the order of insertion.
+#[derive(Clone, Copy)]
+enum Assignment {
+    /// Each thread's keys were inserted one after another.
+    Blocks,
+    /// The keys of all threads were inserted in random order, as if a hash assigned them.
+    Mixed,
+}
+
+impl KeySet {
+    fn thread_counts(self) -> &'static [usize] {
+        match self.assignment {
+            Assignment::Blocks => &[1, 2],
+            Assignment::Mixed => &[2],
+        }
+    }
+
+    fn insertion_order<K: Clone>(self, keys: &[K]) -> Cow<'_, [K]> {
+        let mut keys = Cow::Borrowed(keys);
+        if let Assignment::Mixed = self.assignment {
+            fastrand::Rng::with_seed(0).shuffle(keys.to_mut());
+        }
+        keys
+    }
+}
+
+/// Measures the selected cells of a set of keys.
 fn key_set<K: BenchKey>(
     report: &Report,
     pace: Pace,
     name: &str,
-    count: usize,
+    set: KeySet,
     operations: &[Operation],
 ) {
     for &operation in operations {
-        let contest = LazyCell::new(|| Contest::<K>::new(count));
-        for threads in [1, 2] {
+        let contest = LazyCell::new(|| Contest::<K>::new(set));
+        for &threads in set.thread_counts() {
             let workload = Workload { operation, threads };
             let cell = |reference| workload.cell(name, reference);
             if !REFERENCES.iter().any(|reference| report.wants(&cell(reference))) {
@@ -122,10 +163,11 @@ struct Contest<K: BenchKey> {
 
 impl<K: BenchKey> Contest<K> {
     /// Fills two maps at a time, each by one thread, because this is the slowest part of the run.
-    fn new(count: usize) -> Self {
-        let keys = K::first(count);
-        let own = || (Leases::filled(&keys), Leases::filled(&keys));
-        let others = || (Leases::filled(&keys), Leases::filled(&keys), Leases::filled(&keys));
+    fn new(set: KeySet) -> Self {
+        let keys = K::first(set.count);
+        let order = set.insertion_order(&keys);
+        let own = || (Leases::filled(&order), Leases::filled(&order));
+        let others = || (Leases::filled(&order), Leases::filled(&order), Leases::filled(&order));
         let (ours, papaya, dashmap, scc, mutex64) = thread::scope(|scope| {
             let others = scope.spawn(others);
             let (ours, papaya) = own();

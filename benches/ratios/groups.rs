@@ -14,8 +14,8 @@ use crate::measure::Pace;
 use crate::report::Report;
 use crate::{
     actors, bursts, busy, calls, cells, claims, convoy, growth, handover, held, lapse, lasting,
-    million, observed, one_off, permits, pool, requests, runner, session_values, tail, transfers,
-    turnover, values,
+    million, observed, one_off, permits, pool, registry, requests, runner, session_values, tail,
+    transfers, turnover, values,
 };
 
 /// Tells a child process the file of its group. It has the arguments of its parent.
@@ -61,6 +61,7 @@ pub(crate) const GROUPS: &[Group] = &[
     Group::plain("keyed/cold.rs", cold::cold),
     Group::plain("requests.rs", requests::requests),
     Group::plain("transfers.rs", transfers::transfers),
+    Group::plain("registry.rs", registry::registry),
     Group::plain("permits.rs", permits::permits),
     Group::plain("claims.rs", claims::claims),
     Group::plain("handover.rs", handover::handover),

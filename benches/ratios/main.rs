@@ -28,6 +28,7 @@ mod one_off;
 mod permits;
 mod pool;
 mod publish;
+mod registry;
 mod report;
 mod requests;
 mod runner;

@@ -148,19 +148,30 @@ fn scenario(report: &Report, pace: Pace, priority: Priority) {
     let mut samples = Subject::ALL.map(|_| Vec::new());
     for number in 0..pace.repetitions * 2 / 3 {
         for side in order(requests.len(), number as u64) {
-            round(&requests[side], priority, &mut samples[side]);
+            round(&*requests[side], &*requests[side], priority, &mut samples[side]);
         }
     }
     for (cell, nanos) in cells.iter().zip(&mut samples) {
-        let [p50, p999, max] = [0.5, 0.999, 1.0].map(|share| quantile(nanos, share));
-        let stalls = nanos.iter().filter(|&&nanos| nanos > 1e6).count();
-        let latencies = format!("p50_ns {p50} p999_ns {p999} max_ns {max}");
-        report.cell(cell, &format!("{latencies} over_1ms {stalls} requests {}", nanos.len()));
+        report_latencies(report, cell, nanos);
     }
 }
 
-/// Adds the nanoseconds of each request of the measured thread, which is the calling one, to `samples`.
-fn round(request: &Request, priority: Priority, samples: &mut Vec<f64>) {
+/// Prints a cell with the percentiles and the stalls of these samples.
+pub(crate) fn report_latencies(report: &Report, cell: &str, nanos: &mut [f64]) {
+    let [p50, p999, max] = [0.5, 0.999, 1.0].map(|share| quantile(nanos, share));
+    let stalls = nanos.iter().filter(|&&nanos| nanos > 1e6).count();
+    let latencies = format!("p50_ns {p50} p999_ns {p999} max_ns {max}");
+    report.cell(cell, &format!("{latencies} over_1ms {stalls} requests {}", nanos.len()));
+}
+
+/// Adds the nanoseconds of each `request` of the measured thread, which is the calling one, to `samples`. Each call of
+/// `request` or `neighbour` gets a random number.
+pub(crate) fn round(
+    request: &dyn Fn(u64),
+    neighbour: &(dyn Fn(u64) + Sync),
+    priority: Priority,
+    samples: &mut Vec<f64>,
+) {
     /// Stops the other threads, also if a request panics.
     struct StopOnDrop<'a>(&'a AtomicBool);
 
@@ -183,7 +194,7 @@ fn round(request: &Request, priority: Priority, samples: &mut Vec<f64>) {
         scope.spawn(|| {
             priority.adopt();
             while goes_on() {
-                request(fastrand::u64(..));
+                neighbour(fastrand::u64(..));
             }
         });
         let began = Instant::now();

@@ -19,8 +19,6 @@ use crate::report::Report;
 const TASKS: usize = 64;
 /// The multiplications of a contending thread while it holds its keys, and again after it has released them.
 const WORK: u32 = 100;
-/// The names of our two sides, which come before the peer.
-const OURS: [&str; 2] = ["leases", "lock"];
 
 pub(crate) fn transfers(report: &Report, pace: Pace) {
     on_threads(report, pace, "free", Load { workers: 1, keys: 1_000 });
@@ -119,6 +117,10 @@ fn on_threads(report: &Report, pace: Pace, workload: &str, load: Load) {
         let _held = me.acquire_array(keys).wait().expect("the keys differ");
         load.compute();
     };
+    let with_relaxed_fifo = |keys| {
+        let _held = me.acquire_array(keys).relaxed_fifo().wait().expect("the keys differ");
+        load.compute();
+    };
     let with_lock = |keys| {
         let _held = lock.lock_all(keys).wait();
         load.compute();
@@ -128,13 +130,14 @@ fn on_threads(report: &Report, pace: Pace, workload: &str, load: Load) {
         let _held = (first.lock(), second.lock());
         load.compute();
     };
-    let sides = [
+    let mut sides = [
         Side::new("leases", |round| load.time_threads(round, with_leases)),
+        Side::new("relaxed", |round| load.time_threads(round, with_relaxed_fifo)),
         Side::new("lock", |round| load.time_threads(round, with_lock)),
         Side::new("dashmap", |round| load.time_threads(round, with_peer)),
     ];
     // Each thread needs several time slices, or the threads would run one after the other.
-    measure(report, pace, workload, sides, load.workers * pace.contended / 2);
+    measure(report, pace, workload, &mut sides, load.workers * pace.contended / 2);
 }
 
 fn in_tasks(report: &Report, pace: Pace, workload: &str, load: Load) {
@@ -150,21 +153,23 @@ fn in_tasks(report: &Report, pace: Pace, workload: &str, load: Load) {
         let [first, second] = mutexes.in_order(keys);
         (first.lock_owned().await, second.lock_owned().await)
     };
-    let sides = [
+    let mut sides = [
         Side::new("leases", |round| load.time_tasks(&runtime, round, with_leases)),
         Side::new("lock", |round| load.time_tasks(&runtime, round, with_lock)),
         Side::new("dashmap", |round| load.time_tasks(&runtime, round, with_peer)),
     ];
-    measure(report, pace, workload, sides, pace.contended.next_multiple_of(load.workers));
+    measure(report, pace, workload, &mut sides, pace.contended.next_multiple_of(load.workers));
 }
 
-/// Reports the wall time per request. A round has so many `requests` of all workers together.
-fn measure(report: &Report, pace: Pace, workload: &str, mut sides: [Side<'_>; 3], requests: usize) {
-    let cells = OURS.map(|side| format!("transfers_{workload}_{side}/dashmap"));
+/// Reports the wall time per request. The last side is the peer. A round has so many `requests` of all workers together.
+fn measure(report: &Report, pace: Pace, workload: &str, sides: &mut [Side<'_>], requests: usize) {
+    let peer = sides.len() - 1;
+    let cell = |side: &Side<'_>| format!("transfers_{workload}_{}/dashmap", side.name);
+    let cells = Vec::from_iter(sides[..peer].iter().map(cell));
     if cells.iter().any(|cell| report.wants(cell)) {
-        let nanos = rounds_of(&mut sides, requests as u64, pace);
+        let nanos = rounds_of(sides, requests as u64, pace);
         for (cell, ours) in cells.iter().zip(&nanos) {
-            report.times(cell, Figure::scaled(ours, &nanos[OURS.len()]));
+            report.times(cell, Figure::scaled(ours, &nanos[peer]));
         }
     }
 }

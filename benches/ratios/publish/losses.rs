@@ -38,6 +38,8 @@ const SUBJECTS: &[(&str, &str)] = &[
     ("one_off_*", "a one-off `LeaseTable` key"),
     ("permits_*", "a `Permit`"),
     ("pool_*", "a `Pool` closure"),
+    ("registry_get_*", "a `Registry` lookup"),
+    ("registry_register_*", "a `Registry` registration and its drop"),
     ("reject_*", "a rejected `LeaseTable` request"),
     ("renew_*", "a `LeaseTable` renewal"),
     ("requests_*", "a `KeyedRwLock` request"),
@@ -46,6 +48,7 @@ const SUBJECTS: &[(&str, &str)] = &[
     ("subscription_*", "a `LeaseTable` grant and release with a subscription"),
     ("takeover_*", "a `LeaseTable` takeover"),
     ("transfers_*_leases/dashmap", "a `Leases` request for two keys"),
+    ("transfers_*_relaxed/dashmap", "a `Leases` request for two keys"),
     ("transfers_*_lock/dashmap", "a `KeyedLock` request for two keys"),
     ("values_guard*", "a `LockedMap` update"),
     ("values_update*", "a `LeasedMap` update"),
@@ -53,6 +56,7 @@ const SUBJECTS: &[(&str, &str)] = &[
 
 /// What follows the subject, by a pattern of the cell that has its largest ratio.
 const CONDITIONS: &[(&str, &str)] = &[
+    ("transfers_*_relaxed/dashmap", " with `relaxed_fifo`"),
     ("transfers_threads_keys8_*", " while threads contend for eight keys"),
     ("transfers_tasks_keys16_*", " by tasks on 16 hot keys"),
     ("*_steady/p50", " at p50 under load"),
@@ -249,6 +253,13 @@ impl Comparison {
         let Some(times) = self.times(results) else { return format!("{subject} is {UNMEASURED}") };
         let [ours, theirs] = times.map(duration);
         let mut phrase = format!("{subject}{condition}{reader}: {ours} vs {theirs} for {peer}");
+        // A convoy is the price of the default order.
+        if let Source::Cell(cell) = &self.source
+            && matches("transfers_threads_*_leases/dashmap", cell)
+        {
+            let relaxed = results.show(&cell.replace("_leases/", "_relaxed/"), Field::Ours);
+            phrase += &format!(" ({relaxed} with `relaxed_fifo`)");
+        }
         // A percentile alone hides the stalls beyond it, on either side.
         if let Source::Quotient { ours, theirs, field: Field::P999 } = &self.source {
             let [ours, theirs] = [ours, theirs].map(|cell| results.show(cell, Field::Max));
@@ -337,10 +348,21 @@ pub(super) fn cells_like(pattern: &str) -> Vec<String> {
     entries.map(|(cell, _)| cell).filter(|cell| matches(pattern, cell)).collect()
 }
 
+/// Returns the smallest and the largest ratio of [these cells](cells_like), or `None` if one is missing.
+fn extremes(results: &Results, pattern: &str) -> Option<[f64; 2]> {
+    let ratios = cells_like(pattern).into_iter().map(|cell| results.get(&cell, Field::Ratio));
+    let mut ratios = ratios.collect::<Option<Vec<f64>>>()?;
+    ratios.sort_by(f64::total_cmp);
+    Some([*ratios.first()?, *ratios.last()?])
+}
+
 /// Returns the largest ratio of [these cells](cells_like), as a multiple.
 pub(super) fn largest_ratio(results: &Results, pattern: &str) -> String {
-    let ratios: Option<Vec<f64>> =
-        cells_like(pattern).iter().map(|cell| results.get(cell, Field::Ratio)).collect();
-    let largest = ratios.and_then(|ratios| ratios.into_iter().reduce(f64::max));
-    largest.map_or(UNMEASURED.into(), |ratio| format!("{ratio:.1}×"))
+    extremes(results, pattern).map_or(UNMEASURED.into(), |[_, most]| format!("{most:.1}×"))
+}
+
+/// Returns the span of the ratios of [these cells](cells_like), as multiples.
+pub(super) fn ratio_range(results: &Results, pattern: &str) -> String {
+    let span = |[least, most]: [f64; 2]| format!("{least:.2}× to {most:.2}×");
+    extremes(results, pattern).map_or(UNMEASURED.into(), span)
 }

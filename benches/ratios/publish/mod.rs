@@ -116,6 +116,10 @@ impl Table {
         if name.starts_with("runner_threads_") && name.ends_with("/apalis") {
             return None;
         }
+        // `relaxed_fifo` has no effect on tasks.
+        if name.starts_with("transfers_tasks_") && name.ends_with("_relaxed/dashmap") {
+            return None;
+        }
         // The cells of the table's recurring keys have no suffix for one thread.
         let is_recurring = Operation::ALL.iter().any(|it| name.starts_with(it.name()));
         Some(if is_recurring { name.replace("_t1", "") } else { name })
@@ -198,18 +202,6 @@ impl Runs {
             Some(runs) => format!("Each result is the median of {runs} runs{maximum}.\n\n"),
         }
     }
-
-    /// Returns the README's sentences on its results.
-    fn summary(&self) -> String {
-        let Some(runs) = self.of_medians() else {
-            return "The results are from a single run.".into();
-        };
-        let which = if self.is_mixed() { "Some results" } else { "The results for `LeaseTable`" };
-        format!(
-            "{which} are medians of {runs} runs, taken minutes apart. \
-             A cell shows both times of the run with the median ratio. A maximum is the largest of all runs."
-        )
-    }
 }
 
 /// Lines of Markdown with results in them.
@@ -235,11 +227,11 @@ enum Value {
     Losses,
     /// The largest ratio that the tables show for the cells that match this pattern.
     LargestRatio(&'static str),
+    /// The smallest and the largest of those ratios.
+    RatioRange(&'static str),
     /// A sentence for each command, with its machine.
     Provenance,
     Machines,
-    /// Whether the results that the README quotes are medians.
-    Medians,
 }
 
 impl Value {
@@ -253,16 +245,16 @@ impl Value {
             }
             Self::Losses
             | Self::LargestRatio(_)
+            | Self::RatioRange(_)
             | Self::Provenance
-            | Self::Machines
-            | Self::Medians => Vec::new(),
+            | Self::Machines => Vec::new(),
         }
     }
 
     fn cells(&self) -> Vec<String> {
         match self {
             Self::Losses => losses::cells(),
-            Self::LargestRatio(pattern) => losses::cells_like(pattern),
+            Self::LargestRatio(pattern) | Self::RatioRange(pattern) => losses::cells_like(pattern),
             _ => self.shown().into_iter().map(|(cell, _)| cell).collect(),
         }
     }
@@ -288,9 +280,9 @@ impl Value {
             }
             Self::Provenance => results.provenance(),
             Self::Machines => results.machines(),
-            Self::Medians => Runs::of(&passages::SUMMARY.shown(), results).summary(),
             Self::Losses => losses::largest(results),
             Self::LargestRatio(pattern) => losses::largest_ratio(results, pattern),
+            Self::RatioRange(pattern) => losses::ratio_range(results, pattern),
         }
     }
 }

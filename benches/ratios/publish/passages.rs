@@ -1,7 +1,7 @@
 //! The generated text outside the manual's tables: the words of each line, and the cells of its values.
 
 use super::Value::{
-    Cell, FastestPeer, LargestRatio, Losses, Machines, Medians, Provenance, Versus,
+    Cell, FastestPeer, LargestRatio, Losses, Machines, Provenance, RatioRange, Versus,
 };
 use super::results::Field::{CpuPercent, Ours, Requests, Stalls};
 use super::{Line, Passage, Value};
@@ -33,6 +33,10 @@ pub(super) const OVERVIEW: Passage = Passage {
                 "sessions_int_100k_touch_t1/heaps",
                 "sessions_int_100k_touch_t1/moka",
             ])],
+        ),
+        line(
+            "| `Registry`: look up one of 10,000 `u64` keys | {} |",
+            &[FastestPeer(&["registry_get_u64_t1/dashmap"])],
         ),
         line(
             "| `Pool`: an empty closure, 64 callers | {} |",
@@ -180,13 +184,12 @@ pub(super) const SUMMARY: Passage = Passage {
              There the table uses huge pages, and the peers do not.",
             &[Machines],
         ),
-        line("{}", &[Medians]),
-        line("", &[]),
         line(
-            "These peers never evict a key, count nothing, and report no expiry. \
-             The table can do all three, though in this test it only counts.",
-            &[],
+            "In renewals and takeovers, each thread has its own block of keys; \
+             with [mixed keys](docs/performance.md#own-keys-in-blocks-or-mixed), the table takes {} the fastest peer's time.",
+            &[RatioRange("*_mixed_t2/best")],
         ),
+        line("", &[]),
         line(
             "A new key needs an insertion: the table's acquire and release then takes {} for sharded `HashMap`s. \
              Use `Leases` for such keys.",

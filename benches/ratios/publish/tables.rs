@@ -3,7 +3,7 @@
 use super::results::Field;
 use super::{Column, Table};
 
-pub(super) const PERFORMANCE: &[Table] = &[TABLE_OPERATIONS, TABLE, OBSERVED];
+pub(super) const PERFORMANCE: &[Table] = &[TABLE_OPERATIONS, OWN_KEYS, TABLE, OBSERVED];
 
 pub(super) const BENCHES: &[Table] = &[
     CALLS,
@@ -18,6 +18,8 @@ pub(super) const BENCHES: &[Table] = &[
     QUEUED,
     TRANSFERS,
     REQUESTS,
+    REGISTRY,
+    REGISTRY_STALLS,
     SESSIONS,
     LATENESS,
     POOL,
@@ -190,6 +192,7 @@ const TRANSFERS: Table = Table {
     columns: &[
         column("`acquire_array`", &["leases"], Field::Ours),
         column("Its ratio", &["leases"], Field::Ratio),
+        column("Its ratio with `relaxed_fifo`", &["relaxed"], Field::Ratio),
         column("Ratio of `KeyedLock::lock_all`", &["lock"], Field::Ratio),
     ],
     rows: &[
@@ -222,6 +225,32 @@ const REQUESTS: Table = Table {
         "values_flight*/async_singleflight",
         "requests_pair*/lockmap",
     ],
+};
+
+const REGISTRY: Table = Table {
+    name: "registry",
+    heading: "Operation | Key",
+    columns: TIMES_BY_THREADS,
+    rows: &[
+        ("`get` | `u64`", "registry_get_u64*/dashmap"),
+        ("`get` | `String`", "registry_get_string*/dashmap"),
+        ("Register and drop | `u64`", "registry_register_u64*/dashmap"),
+        ("Register and drop | `String`", "registry_register_string*/dashmap"),
+    ],
+    saved_only: &[],
+};
+
+const REGISTRY_STALLS: Table = Table {
+    name: "registry_stalls",
+    heading: "Lookups on busy CPUs",
+    columns: &[
+        column("`Registry`, over 1 ms", &["ours"], Field::Stalls),
+        column("Of", &["ours"], Field::Requests),
+        column("`dashmap`, over 1 ms", &["dashmap"], Field::Stalls),
+        column("Of", &["dashmap"], Field::Requests),
+    ],
+    rows: &[("`u64`", "registry_stalls_u64_*"), ("`String`", "registry_stalls_string_*")],
+    saved_only: &[],
 };
 
 const SESSIONS: Table = Table {
@@ -299,6 +328,29 @@ const TABLE_OPERATIONS: Table = Table {
         ("Takeover | `u64`", "takeover_key1k*/best"),
         ("Takeover | `u128`", "takeover_key1k_u128*/best"),
         ("Takeover | `String`", "takeover_key1k_string*/best"),
+    ],
+    saved_only: &[],
+};
+
+const OWN_KEYS: Table = Table {
+    name: "own_keys",
+    heading: "Two threads | Key",
+    columns: &[
+        column("Ratio in blocks", &[""], Field::Ratio),
+        column("Our time, mixed", &["_mixed"], Field::Ours),
+        column("Peer", &["_mixed"], Field::NamedBaseline),
+        column("Ratio", &["_mixed"], Field::Ratio),
+    ],
+    rows: &[
+        ("`renew` | `u64`", "renew_key1k*_t2/best"),
+        ("`renew` | `u128`", "renew_key1k_u128*_t2/best"),
+        ("`renew` | `String`", "renew_key1k_string*_t2/best"),
+        ("`renew_by_key` | `u64`", "renew_by_key_key1k*_t2/best"),
+        ("`renew_by_key` | `u128`", "renew_by_key_key1k_u128*_t2/best"),
+        ("`renew_by_key` | `String`", "renew_by_key_key1k_string*_t2/best"),
+        ("Takeover | `u64`", "takeover_key1k*_t2/best"),
+        ("Takeover | `u128`", "takeover_key1k_u128*_t2/best"),
+        ("Takeover | `String`", "takeover_key1k_string*_t2/best"),
     ],
     saved_only: &[],
 };
