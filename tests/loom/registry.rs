@@ -211,10 +211,7 @@ impl Hash for Twin {
 }
 
 /// Explores a race against lookups of a key: alone, and behind an entry with an equal hash that is removed meanwhile.
-fn explore_lookups(
-    expected: &[&'static str],
-    change: fn(&ManualClock, Provider<Twin, u64>, Registration<Twin, u64>) -> Racer,
-) {
+fn explore_lookups(expected: &[&'static str], change: Prepare) {
     for collides in [false, true] {
         explore(2, expected, move |outcomes| {
             let clock = ManualClock::new();
@@ -246,6 +243,9 @@ fn explore_lookups(
         });
     }
 }
+
+/// Sets up a race for the key that a registration has.
+type Prepare = fn(&ManualClock, Provider<Twin, u64>, Registration<Twin, u64>) -> Racer;
 
 /// Changes the entry, and returns the registration that must stay.
 type Racer = Box<dyn FnOnce() -> Option<Registration<Twin, u64>> + Send>;
