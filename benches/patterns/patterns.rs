@@ -26,6 +26,7 @@ pub(crate) const CASES: &[(&str, Case)] = &[
     ("get, n entries", getting),
     ("entries, for each of n", snapshot_per_entry),
     ("find, revoke and close, each of n entries", finding_and_closing),
+    ("one of n queued requests registers and leaves", registering_in_turn),
     ("a change, for each of n watchers", change_per_watcher),
     ("one of n changes is received", receiving_changes),
     ("one of n candidates leads", leading_in_turn),
@@ -140,6 +141,16 @@ fn finding_and_closing(size: u32) -> Duration {
     (0..size).for_each(|key| drop(registry.revoke(u64::from(key), TERM)));
     drop(registry.close());
     start.elapsed() / size
+}
+
+fn registering_in_turn(size: u32) -> Duration {
+    let leases = leases().0;
+    let node = Registry::from(leases.clone()).provider("node", TERM);
+    let without_entry = leases.holder("slow", TERM).acquire(0).wait().unwrap();
+    let mut requests = Vec::from_iter((0..size).map(|_| queued(node.find_or_register(0, 0))));
+    requests.reverse();
+    drop(without_entry);
+    mean(size, |_| requests.pop().unwrap().wait().unwrap())
 }
 
 fn change_per_watcher(size: u32) -> Duration {

@@ -12,6 +12,7 @@
 
 use core::borrow::Borrow;
 use core::hash::Hash;
+use core::mem;
 use core::task::{Poll, Waker};
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,8 +59,8 @@ struct State<K: Key, V> {
     /// When the overdue entries are looked at next.
     timer: Timer,
     feed: Feed<Change<K, V>>,
-    /// Requests that wait until a key is registered. Each has a waker until it is woken.
-    finders: BTreeMap<EntryId, Option<Waker>>,
+    /// Requests that wait until a key is registered. Each leaves when it is woken, so that no later owner visits it again.
+    finders: BTreeMap<EntryId, Waker>,
     /// Nothing is registered from now on.
     is_closed: bool,
 }
@@ -96,8 +97,9 @@ impl<K: Key, V> State<K, V> {
     fn added(&mut self, hash: u64, entry: Entry<K, V>, later: &mut Changed<K, V>) {
         self.len += 1;
         let [first, last] = [0, u64::MAX].map(|serial| EntryId { hash, serial });
-        let finders = self.finders.range_mut(first..=last);
-        later.wakers.extend(finders.filter_map(|(_, waker)| waker.take()));
+        while let Some((&finder, _)) = self.finders.range(first..=last).next() {
+            later.wakers.extend(self.finders.remove(&finder));
+        }
         self.send(Event::Set(entry), later);
     }
 
@@ -384,7 +386,7 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
         for id in state.overdue.take() {
             state.remove_overdue(&self.store, id, &mut later);
         }
-        later.wakers.extend(state.finders.values_mut().filter_map(Option::take));
+        later.wakers.extend(mem::take(&mut state.finders).into_values());
         state.close_if_over(&mut later);
         drop(state);
         later.run();
@@ -397,7 +399,7 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
         let (hash, waker) = (self.store.hash(key), waker.clone());
         let mut state = self.state.lock();
         let id = *id.get_or_insert_with(|| state.new_id(hash));
-        let replaced = state.finders.insert(id, Some(waker));
+        let replaced = state.finders.insert(id, waker);
         let is_open = !state.is_closed;
         drop(state);
         drop(replaced);
