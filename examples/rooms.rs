@@ -1,18 +1,18 @@
 //! Chat rooms as actors that start on demand and stop when idle. `docs/actors.md` quotes this program.
 //!
-//! One room hangs and is replaced, and every post is saved. `cargo test --example rooms --features tokio` runs its tests.
+//! One room hangs and is replaced, and every post is saved once. `cargo test --example rooms --features tokio` runs its tests.
 
 #[cfg(all(test, feature = "tokio"))]
 #[path = "rooms/tests.rs"]
 mod tests;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use leasehold::registry::{Entry, FoundOrRegistered, Provider, Registration, Registry};
-use leasehold::{AcquireError, Fenced, LeasedMap, Leases, Token};
+use leasehold::{AcquireError, Fenced, StaleToken, Token};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
@@ -28,13 +28,13 @@ type Room = Entry<String, Mailbox>;
 type RoomLease = Registration<String, Mailbox>;
 
 struct Chat {
-    rooms: Registry<String, Mailbox>, // Registry::from(leases.clone())
-    node: Provider<String, Mailbox>,  // rooms.provider("node 1", TERM)
-    unsaved: LeasedMap<String, History>, // LeasedMap::new(&leases)
+    rooms: Registry<String, Mailbox>,
+    node: Provider<String, Mailbox>, // rooms.provider("node 1", TERM)
     database: Database,
 }
 
 async fn post(chat: &Arc<Chat>, name: &str, post: Post) -> Result<(), AcquireError> {
+    let mut pause = Duration::ZERO;
     loop {
         let room = find_or_start(chat, name).await?;
         let (ack, acked) = oneshot::channel();
@@ -45,8 +45,9 @@ async fn post(chat: &Arc<Chat>, name: &str, post: Post) -> Result<(), AcquireErr
         tokio::select! {
             biased;
             Some(()) = call => return Ok(()),
-            _ = room.lease().ended() => {} // It has stopped, failed or hung: ask again.
+            _ = room.lease().ended() => sleep(pause).await, // It has stopped, failed or hung.
         }
+        pause = PAUSE; // In case its successors fail too.
     }
 }
 
@@ -58,46 +59,36 @@ async fn find_or_start(chat: &Arc<Chat>, name: &str) -> Result<Room, AcquireErro
         let (mailbox, inbox) = mpsc::channel(16);
         match chat.node.find_or_register(name, mailbox).await? {
             FoundOrRegistered::Found(room) => return Ok(room),
-            FoundOrRegistered::Registered(lease) => start(chat.clone(), lease, inbox),
+            FoundOrRegistered::Registered(lease) => {
+                tokio::spawn(supervise(chat.clone(), lease, inbox));
+            }
         }
     }
 }
 
-fn start(chat: Arc<Chat>, lease: RoomLease, inbox: Inbox) {
-    let name = lease.key().clone();
+async fn supervise(chat: Arc<Chat>, lease: RoomLease, inbox: Inbox) {
     let ended = lease.ended();
-    let task = tokio::spawn(room(chat.clone(), lease, inbox));
-    tokio::spawn(async move {
-        ended.await;
-        task.abort();
-        if let Ok(Some(())) = chat.unsaved.read(&name, |_| ()) {
-            sleep(PAUSE).await;
-            _ = find_or_start(&chat, &name).await; // A successor saves what this room has not.
-        }
-    });
+    tokio::select! {
+        Err(error) = room(&chat.database, lease, inbox) => eprintln!("a room has failed: {error}"),
+        _ = ended => {} // Cancels a room that hangs.
+    }
 }
 
-async fn room(chat: Arc<Chat>, mut lease: RoomLease, mut inbox: Inbox) -> Result<(), Error> {
-    lease.renew()?;
+async fn room(database: &Database, mut lease: RoomLease, mut inbox: Inbox) -> Result<(), Error> {
     let name = lease.key().clone();
-    let saved = chat.database.load(&name).await;
-    chat.unsaved.update(&lease, |history| _ = history.get_or_insert(saved))?;
+    let mut ids = database.load_ids(&name, lease.renew()?).await?;
     loop {
         match lease.renew_until(timeout(IDLE, inbox.recv())).await? {
             Ok(Some((post, ack))) => {
-                chat.unsaved.update(&lease, |history| {
-                    history.get_or_insert_default().insert(post.id, post.text)
-                })?;
+                if ids.insert(post.id) {
+                    database.append(&name, lease.renew()?, post).await?;
+                }
                 _ = ack.send(());
             }
-            Ok(None) => break,
+            Ok(None) => return Ok(()),
             Err(_idle) => inbox.close(), // Rejects new posts, and yields those that it has accepted.
         }
     }
-    let history = chat.unsaved.get(&name)?.unwrap_or_default();
-    chat.database.save(&name, lease.renew()?, history).await?;
-    chat.unsaved.remove(&lease)?;
-    Ok(())
 }
 
 #[derive(Clone)]
@@ -106,60 +97,69 @@ struct Post {
     text: String,
 }
 
-/// The posts of a room by their ids, so that a repeated post counts once.
-type History = BTreeMap<u64, String>;
-
-/// Stands for a remote database, which rejects the writes of a replaced room.
+/// Stands for a remote database, which rejects the calls of a replaced room. It never removes a row, as that has the token.
 #[derive(Default)]
 struct Database {
-    rows: Mutex<HashMap<String, Fenced<History>>>,
-    /// So many of the next saves stall for ten terms.
+    rows: Mutex<HashMap<String, Fenced<Vec<Post>>>>,
+    /// So many of the next responses to an append take ten terms.
     stalls: AtomicU32,
 }
 
 impl Database {
-    async fn load(&self, name: &str) -> History {
-        sleep(Duration::from_millis(1)).await;
-        self.saved(name)
+    /// Takes the token too, so that no earlier room can write afterwards.
+    async fn load_ids(&self, name: &str, token: Token) -> Result<HashSet<u64>, StaleToken> {
+        self.call(name, token, |posts| posts.iter().map(|post| post.id).collect()).await
     }
 
-    fn saved(&self, name: &str) -> History {
-        let rows = self.rows.lock().unwrap();
-        rows.get(name).map(|row| row.read(History::clone)).unwrap_or_default()
-    }
-
-    async fn save(&self, name: &str, token: Token, history: History) -> Result<(), Error> {
+    async fn append(&self, name: &str, token: Token, post: Post) -> Result<(), StaleToken> {
+        self.call(name, token, |posts| posts.push(post)).await?;
         let stalls = self.stalls.load(Ordering::Relaxed);
-        self.stalls.store(stalls.saturating_sub(1), Ordering::Relaxed);
-        sleep(if stalls > 0 { TERM * 10 } else { Duration::from_millis(1) }).await;
+        if stalls > 0 {
+            self.stalls.store(stalls - 1, Ordering::Relaxed);
+            sleep(TERM * 10).await;
+        }
+        Ok(())
+    }
+
+    async fn call<R>(
+        &self,
+        name: &str,
+        token: Token,
+        statement: impl FnOnce(&mut Vec<Post>) -> R,
+    ) -> Result<R, StaleToken> {
+        sleep(Duration::from_millis(1)).await;
         let mut rows = self.rows.lock().unwrap();
-        let row = rows.entry(name.to_owned()).or_insert_with(|| Fenced::new(History::new()));
-        Ok(row.write(token, |saved| *saved = history)?)
+        let row = rows.entry(name.to_owned()).or_insert_with(|| Fenced::new(Vec::new()));
+        row.write(token, statement)
+    }
+
+    fn saved(&self, name: &str) -> Vec<Post> {
+        let rows = self.rows.lock().unwrap();
+        rows.get(name).map(|row| row.read(Vec::clone)).unwrap_or_default()
     }
 }
 
 impl Chat {
-    fn new(leases: &Leases) -> Arc<Self> {
-        let rooms = Registry::from(leases.clone());
+    fn new(rooms: Registry<String, Mailbox>) -> Arc<Self> {
         let node = rooms.provider("node 1", TERM);
-        let unsaved = LeasedMap::new(leases);
-        Arc::new(Self { rooms, node, unsaved, database: Database::default() })
+        Arc::new(Self { rooms, node, database: Database::default() })
     }
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Error> {
-    let chat = Chat::new(&Leases::new());
+    let chat = Chat::new(Registry::new());
     chat.database.stalls.store(1, Ordering::Relaxed);
     let names = ["lobby", "rust"];
     for id in 0..6 {
         post(&chat, names[id as usize % 2], Post { id, text: format!("post {id}") }).await?;
     }
+    while !chat.rooms.entries().is_empty() {
+        sleep(PAUSE).await;
+    }
     for name in names {
-        while chat.database.saved(name).len() < 3 {
-            sleep(PAUSE).await;
-        }
-        println!("{name} has stopped, and saved {:?}", chat.database.saved(name));
+        let texts = Vec::from_iter(chat.database.saved(name).into_iter().map(|post| post.text));
+        println!("{name} has stopped, and saved {texts:?}");
     }
     Ok(())
 }

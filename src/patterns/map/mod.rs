@@ -100,7 +100,7 @@ impl<K: Key, V> LeasedMap<K, V> {
     /// # Errors
     ///
     /// Returns [`Lost`](UpdateError::Lost) if the lease has ended, and [`ForeignLease`](UpdateError::ForeignLease) if it
-    /// is not from [`acquire`](Holder::acquire), `acquire_all`, `acquire_array` or `reacquire` on the map's `Leases`, or a
+    /// is neither from [`acquire`](Holder::acquire), `acquire_all`, `acquire_array` or `reacquire` on the map's `Leases`, nor a
     /// [`Registration`](crate::registry::Registration) of a registry on them. The other [errors](UpdateError) follow a closure that panicked or hung.
     ///
     /// # Panics

@@ -115,7 +115,7 @@ pub enum Event<K: Key, V> {
     /// All current entries, which replace the watcher's state. A watcher receives this first, and again whenever it has
     /// lagged.
     Snapshot {
-        /// The entries. Some may be overdue: then the [check](Watch::check) of their lease fails.
+        /// The entries, in no particular order. Some may be overdue: then the [check](Watch::check) of their lease fails.
         entries: Vec<Entry<K, V>>,
         /// How many changes the watcher missed.
         missed: u64,

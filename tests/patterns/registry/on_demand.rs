@@ -5,9 +5,9 @@ use std::time::Duration;
 use std::{iter, thread};
 
 use fastrand::Rng;
-use leasehold::AcquireError;
 use leasehold::registry::FoundOrRegistered::{self, Found, Registered};
 use leasehold::registry::{Event, FindOrRegister, Registration, Registry};
+use leasehold::{AcquireError, LeasedMap};
 
 use crate::support::keys::{Census, Odd, Op, has_acted, meanwhile};
 use crate::support::schedules::{for_each_seed, repeats};
@@ -80,6 +80,19 @@ fn one_request_replaces_a_hung_owner() {
         assert_eq!(found(second.run()), 2);
         assert!(owned.token() > hung.token() && hung.set(9).is_err());
     }
+}
+
+#[test]
+fn a_leased_map_passes_the_state_of_a_hung_owner_to_its_successor() {
+    let world = World::new();
+    let registry = registry(&world);
+    let state = LeasedMap::new(&world.leases);
+    let hung = registered(Some(request(&registry, 0).wait()));
+    state.insert(&hung, "first").unwrap();
+    world.pass(RECLAIMED + TICK);
+    let owned = registered(Some(request(&registry, 1).wait()));
+    assert!(state.insert(&hung, "late").is_err());
+    assert_eq!(state.insert(&owned, "second"), Ok(Some("first")));
 }
 
 #[test]
