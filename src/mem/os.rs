@@ -60,7 +60,7 @@ const ADVISED_BYTES_MIN: usize = 64 << 10;
 const MAPPINGS_MAX: usize = 32_768;
 /// The same for an allocation below [`HUGE_PAGE`], so that many small ones leave room for the large ones.
 const MAPPINGS_MAX_IF_SMALL: usize = 8_192;
-/// The mappings are counted once in so many requests for them.
+/// The mappings are counted at the first request for some, and then once in so many.
 const RECOUNT_INTERVAL: usize = 512;
 
 /// What [`advise`] tells the OS about some memory.
@@ -109,12 +109,14 @@ unsafe fn advise(start: *mut u8, bytes: usize, advice: Advice) -> Result<(), io:
     Err(io::ErrorKind::Unsupported)
 }
 
-/// Returns whether the kernel does not know [`Advice::Cold`], as before Linux 5.4. Then it cannot purge hugetlbfs either.
+/// Returns whether [`Advice::Cold`] fails on all memory: under a seccomp filter, or before Linux 5.4, which cannot purge
+/// hugetlbfs either.
 #[inline]
 fn lacks_cold() -> bool {
-    // A kernel that knows the advice reports instead that nothing is mapped there.
+    // A kernel that takes the advice reports that nothing is mapped there.
     // SAFETY: it is no purge.
-    unsafe { advise(ptr::null_mut(), os_page(), Advice::Cold) == Err(io::ErrorKind::InvalidInput) }
+    let probe = unsafe { advise(ptr::null_mut(), os_page(), Advice::Cold) };
+    probe.is_err_and(|kind| kind != io::ErrorKind::OutOfMemory)
 }
 
 /// Takes the two mappings that one advice can add from the budget. Returns `false` if the process has `limit` already.
@@ -122,7 +124,7 @@ fn lacks_cold() -> bool {
 /// Advice that is repeated, or whose memory was unmapped, has added none. Only a count can tell, so each corrects the sum.
 #[inline]
 fn take_mappings(limit: usize) -> bool {
-    static REQUESTS: AtomicUsize = AtomicUsize::new(1);
+    static REQUESTS: AtomicUsize = AtomicUsize::new(0);
     static MAPPINGS: AtomicUsize = AtomicUsize::new(0);
     // Relaxed: it publishes nothing.
     if REQUESTS.fetch_add(1, Ordering::Relaxed) % RECOUNT_INTERVAL == 0 {

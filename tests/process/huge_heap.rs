@@ -140,3 +140,59 @@ fn advice_is_free_when_repeated_and_stops_in_a_process_with_many_mappings() {
     recount();
     assert!(!is_new_holder_advised(40_000));
 }
+
+#[test]
+fn the_first_advice_of_a_process_counts_its_mappings() {
+    own_process!();
+    if is_emulated() {
+        return;
+    }
+    let world = World::new();
+    let holder = world.holder("ann");
+    drop(burst(&holder, 1_100));
+    add_mappings(9_000);
+    let before = bytes_with_flag("nh");
+    world.leases.shrink_to_fit();
+    assert_eq!(bytes_with_flag("nh"), before);
+}
+
+/// Makes this thread's `MADV_COLD` fail with `EPERM`. Returns `false` if the system has no seccomp filters.
+#[cfg(all(target_endian = "little", target_pointer_width = "64"))]
+fn forbid_cold() -> bool {
+    use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, BPF_W, seccomp_data};
+    use std::mem::offset_of;
+
+    let step = |code: u32, k, jf| libc::sock_filter { code: code as u16, jt: 0, jf, k };
+    let load = |offset: usize| step(BPF_LD | BPF_W | BPF_ABS, offset as u32, 0);
+    let skip_unless = |value, steps| step(BPF_JMP | BPF_JEQ, value, steps);
+    let mut steps = [
+        load(offset_of!(seccomp_data, nr)),
+        skip_unless(libc::SYS_madvise as u32, 3),
+        load(offset_of!(seccomp_data, args) + 2 * size_of::<u64>()),
+        skip_unless(libc::MADV_COLD as u32, 1),
+        step(BPF_RET, libc::SECCOMP_RET_ERRNO | libc::EPERM as u32, 0),
+        step(BPF_RET, libc::SECCOMP_RET_ALLOW, 0),
+    ];
+    let filter = libc::sock_fprog { len: steps.len() as u16, filter: steps.as_mut_ptr() };
+    // SAFETY: the calls only restrict this thread, and the kernel copies the filter.
+    unsafe {
+        libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1_usize, 0_usize, 0_usize, 0_usize);
+        libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER as usize, &filter) == 0
+    }
+}
+
+#[cfg(all(target_endian = "little", target_pointer_width = "64"))]
+#[test]
+fn a_shrink_purges_although_a_seccomp_filter_forbids_splitting_huge_pages() {
+    own_process!();
+    if is_emulated() || !forbid_cold() {
+        return;
+    }
+    let world = World::new();
+    let holder = world.holder("ann");
+    drop(burst(&holder, 100_000));
+    let peak = world.leases.memory_bytes();
+    world.leases.shrink_to_fit();
+    let left = world.leases.memory_bytes();
+    assert!(left < peak / 5, "{left} of {peak} bytes are left");
+}
