@@ -42,8 +42,8 @@ use crate::threads::wait_budget::WaitBudget;
 /// the page moves all its entries.
 const ENTRY_BITS_MAX: u32 = 6;
 
-/// A table with up to so many pages is copied quickly, so it loses all its idle keys.
-const FEW_PAGES: usize = 64;
+/// A table with up to so many pages, besides two for each shard, is copied quickly. So it loses all its idle keys.
+const FEW_PAGES: u64 = 128;
 
 /// Less spare memory than this stays, as does a quarter of that in use. The table needs some for its replacements, and
 /// giving back a part of a huge page slows the lookups in the rest.
@@ -192,7 +192,9 @@ impl<K: Key> Shrinker<'_, K> {
     fn evict_idle(&self, range: HashRange, found: Merged) {
         let Merged::Page { keys, idle } = found else { return };
         // The copy frees no page. So in a large table, it may clone no more keys than it drops.
-        if idle == 0 || (idle < keys && self.pages_in_use() > FEW_PAGES) {
+        let shard = &self.shards[range.shard];
+        let is_large = shard.page_count() > 2 + (FEW_PAGES >> self.limits.shard_bits);
+        if idle == 0 || (idle < keys && is_large) {
             return;
         }
         // A copy of a preallocated page would free nothing, unless its keys own memory, and would lose its shortcut.
@@ -200,7 +202,6 @@ impl<K: Key> Shrinker<'_, K> {
         if is_preallocated && !core::mem::needs_drop::<K>() {
             return;
         }
-        let shard = &self.shards[range.shard];
         let pinned = self.stripes.pin();
         shard.rewrite(shard.directory.page(range.prefix, &pinned), None, &self.ctx(&pinned));
     }

@@ -46,6 +46,18 @@ fn a_few_idle_keys_among_held_ones_cause_no_copies() {
 }
 
 #[test]
+#[cfg(not(leasehold_tiny))]
+fn a_small_table_loses_all_idle_keys_with_any_number_of_shards() {
+    for shards in [1, 8, 128, 1_024] {
+        let table = builder().shards(shards).build().unwrap();
+        hold(&table, 0..800);
+        use_once(&table, 800..1_000);
+        table.shrink_to_fit();
+        assert_eq!(table.resource_count(), 800, "{shards} shards");
+    }
+}
+
+#[test]
 fn a_replacement_moves_at_most_64_entries_afterwards() {
     let table = builder().build().unwrap();
     hold(&table, 0..BURST);

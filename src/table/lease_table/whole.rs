@@ -122,7 +122,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// bursts. The pages of its [`capacity`](crate::table::Builder::capacity) always stay.
     ///
     /// It also evicts idle resources: those whose [retention](crate::table::Builder::retention) has passed, and with the
-    /// default retention those that were acquired and released only once. Beyond about 1,000 keys, it leaves them in pages
+    /// default retention those that were acquired and released only once. Beyond about 1,000 keys, it can leave them in pages
     /// that stay and have more keys to keep. A large capacity's pages keep theirs too, unless the keys have a destructor.
     ///
     /// Leases, tokens, waiters and events are not affected, and other threads can use the table meanwhile. The call can take
