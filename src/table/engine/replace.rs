@@ -27,7 +27,7 @@ use crate::table::store::memory::grant_times;
 use crate::table::store::page::{CHURN_INSERTIONS_MAX, Page, SLOTS, SPARSE_KEYS_MAX};
 use crate::table::store::slot::Slot;
 use crate::table::store::successors::Successors;
-use crate::table::store::word::{DEADLINE_MAX, Word, past};
+use crate::table::store::word::{DEADLINE_MAX, TICK_SLACK, Word, past};
 
 /// A page that would keep more than this many slots is split.
 ///
@@ -37,6 +37,11 @@ use crate::table::store::word::{DEADLINE_MAX, Word, past};
 /// It is below [`CHURN_INSERTIONS_MAX`], so that a page of one-off keys evicts them instead of copying them all.
 const KEEP_MAX: usize = CHURN_INSERTIONS_MAX - 1;
 
+/// At `max_capacity`, a key has stopped recurring if it has been idle so many times as long as each one-off key of its page.
+///
+/// With less, keys that do recur are evicted by chance. With more, an overloaded table copies more keys for each eviction.
+const IDLE_FACTOR_MAX: u64 = 3;
+
 /// Which keys a replacement leaves behind.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Evict {
@@ -44,7 +49,7 @@ pub(super) enum Evict {
     Stale,
     /// Also overdue sessions, rather than split the page for them. That takes the sink's lock, which a renewal must not.
     Overdue,
-    /// Also the idle keys that were granted only once, even if the page has room.
+    /// Also the idle keys that were granted only once or have stopped recurring, even if the page has room.
     OneOff,
     /// All that are not held.
     Idle,
@@ -197,14 +202,26 @@ impl<K: Clone> ReplacementPlan<K> {
         self.expired += self.overdue;
     }
 
-    /// Leaves the idle keys behind that were granted only once, however that lease has ended.
+    /// Leaves the idle keys behind that were granted only once, however that lease has ended, or that have stopped recurring.
     #[cold]
     fn evict_one_off<S>(&mut self, page: &Page<K>, ctx: &Ctx<'_, K, S>) {
         debug_assert!(!ctx.limits.binds, "sessions have a limit of their own");
         let time = page.time(ctx.now);
+
+        // The oldest one-off key shows how long a new key may wait for its second grant.
+        let mut oldest = time;
         for index in Indices(self.keep) {
             let word = page.slot(index).word();
-            if word.was_granted_once() && word.is_idle(time) {
+            if word.was_granted_once() & word.is_idle(time) {
+                oldest = oldest.min(word.tick());
+            }
+        }
+        let idle_max = (time - oldest).saturating_add(TICK_SLACK).saturating_mul(IDLE_FACTOR_MAX);
+        let recurring_from = time.saturating_sub(idle_max);
+
+        for index in Indices(self.keep) {
+            let word = page.slot(index).word();
+            if (word.was_granted_once() | (word.tick() < recurring_from)) & word.is_idle(time) {
                 self.keep &= !(1 << index);
                 self.evicted += 1;
                 self.expired += u64::from(word.is_leased());

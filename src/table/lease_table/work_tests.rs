@@ -67,6 +67,12 @@ fn reinsertions_per_mille(table: &Table, limit: u64, request: &dyn Fn(u64)) -> u
     (insertions() - before - limit) * 1_000 / (9 * limit)
 }
 
+#[cfg(not(leasehold_tiny))]
+fn use_for_a_tick(table: &Table, key: u64) {
+    table.release(hold(table, key)).unwrap();
+    table.clock().advance(Duration::from_micros(1));
+}
+
 /// Tiny slots run out of stamps, so their keys are inserted again anyway.
 #[cfg(not(leasehold_tiny))]
 #[test]
@@ -74,10 +80,28 @@ fn a_full_table_keeps_its_recurring_keys() {
     for (limit, shards) in [(300, 8), (600, 256), (2_000, 8), (20_000, 8)] {
         for builder in [builder(), builder().retention(TERM)] {
             let table = builder.shards(shards).max_capacity(limit as usize).build().unwrap();
-            let request = |key| table.release(hold(&table, key)).unwrap();
-            let again = reinsertions_per_mille(&table, limit, &request);
+            let again = reinsertions_per_mille(&table, limit, &|key| use_for_a_tick(&table, key));
             assert!(again < 10, "{again} in 1,000 at a limit of {limit}");
         }
+    }
+}
+
+#[cfg(not(leasehold_tiny))]
+#[test]
+fn keys_that_no_longer_recur_make_room_for_those_that_do() {
+    for limit in [300, 20_000] {
+        let builder = builder().shards(8).retention(TERM).max_capacity(limit as usize);
+        let table = builder.build().unwrap();
+        for former in limit..2 * limit {
+            (0..2).for_each(|_| use_for_a_tick(&table, former));
+        }
+        // Each of these is one-off until its next turn.
+        let poll_all = || (0..limit / 2).for_each(|key| use_for_a_tick(&table, key));
+        (0..10).for_each(|_| poll_all());
+        let before = table.stats().evictions;
+        poll_all();
+        let evicted = table.stats().evictions - before;
+        assert!(evicted < limit / 20, "{evicted} at a limit of {limit}");
     }
 }
 
