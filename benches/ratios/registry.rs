@@ -15,6 +15,8 @@ use crate::report::Report;
 use crate::tail::{self, Priority};
 
 const ENTRIES: usize = 10_000;
+/// The peer has as many locks as a registry.
+const STRIPES: usize = 64;
 
 pub(crate) fn registry(report: &Report, pace: Pace) {
     with_keys::<u64>(report, pace, "u64");
@@ -27,8 +29,8 @@ fn with_keys<K: BenchKey>(report: &Report, pace: Pace, kind: &str) {
     let node = registry.provider("node", TERM);
     let register = |key: K| node.register(key, 0).wait().expect("the key is free");
     let _registrations = Vec::from_iter(keys.iter().cloned().map(register));
-    let entries = keys.iter().map(|key| (key.clone(), Arc::new(0_u64)));
-    let map = DashMap::<K, Arc<u64>, DefaultHashBuilder>::from_iter(entries);
+    let mut map = DashMap::with_hasher_and_shard_amount(DefaultHashBuilder::default(), STRIPES);
+    map.extend(keys.iter().map(|key| (key.clone(), Arc::new(0_u64))));
 
     let get = |index: usize| {
         let entry = registry.get(&keys[index]).expect("it is registered");

@@ -185,7 +185,7 @@ pub(super) const SUMMARY: Passage = Passage {
             &[Machines],
         ),
         line(
-            "In renewals and takeovers, each thread has its own block of keys; \
+            "On two threads, each renews or takes over its own block of keys; \
              with [mixed keys](docs/performance.md#own-keys-in-blocks-or-mixed), the table takes {} the fastest peer's time.",
             &[RatioRange("*_mixed_t2/best")],
         ),
