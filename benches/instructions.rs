@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt::Write as _;
 use std::future::poll_fn;
-use std::hash::{BuildHasherDefault, DefaultHasher};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::hint::black_box;
 use std::pin::{Pin, pin};
 use std::process::{Command, ExitCode};
@@ -61,6 +61,8 @@ const OPERATIONS: &[(&str, Run)] = &[
     ("grant_release_key", grant_release_key),
     ("grant_release_one_off", grant_release_one_off),
     ("grant_release_aged", grant_release_aged),
+    ("grant_release_evicting", grant_release_evicting),
+    ("refusal_full", refusal_full),
     ("check_by_grant", check_by_grant),
     ("renew_by_grant", renew_by_grant),
     ("grant_release_by_grant", grant_release_by_grant),
@@ -302,6 +304,34 @@ fn grant_release_aged(times: u64) {
         |key| table.try_acquire(&key, holder(1), TERM).expect("it is free").into_grant(),
         |_, grant| table.release(grant).expect("it is held"),
     );
+}
+
+fn bounded_table(limit: u64) -> LeaseTable<u64, FixedState, ManualClock> {
+    let builder = LeaseTable::builder().shards(8).hasher(FixedState::default());
+    let builder = builder.clock(ManualClock::new()).max_capacity(limit as usize);
+    builder.sweep_by_hand().build().expect("settings that agree")
+}
+
+/// Recurring keys are half as many again as the table may have, and every tenth request is for a one-off key.
+fn grant_release_evicting(times: u64) {
+    let table = bounded_table(2_000);
+    let mut number = 0_u64;
+    let mut request = || {
+        number += 1;
+        let random = FixedState::default().hash_one(number);
+        let key = if number % 10 == 0 { random } else { random % 3_000 };
+        drop(table.try_acquire(&key, holder(1), TERM).expect("it is free"));
+        table.clock().advance(Duration::from_micros(1));
+    };
+    (0..20_000).for_each(|_| request());
+    counted(times, request);
+}
+
+fn refusal_full(times: u64) {
+    let table = bounded_table(300);
+    let take = |key| table.try_acquire(&key, holder(1), TERM);
+    let _held = Vec::from_iter((0..300).map(|key| take(key).expect("there is room")));
+    counted(times, || assert!(take(300).is_err()));
 }
 
 fn grant_release_resource(times: u64) {
