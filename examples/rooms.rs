@@ -60,7 +60,11 @@ async fn find_or_start(chat: &Arc<Chat>, name: &str) -> Result<Room, AcquireErro
         match chat.node.find_or_register(name, mailbox).await? {
             FoundOrRegistered::Found(room) => return Ok(room),
             FoundOrRegistered::Registered(lease) => {
+                let room = chat.rooms.get(name); // First, as the room may stop at once.
                 tokio::spawn(supervise(chat.clone(), lease, inbox));
+                if let Some(room) = room {
+                    return Ok(room);
+                }
             }
         }
     }

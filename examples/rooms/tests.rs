@@ -1,5 +1,6 @@
 //! Rooms that stop, fail, hang and are replaced, on the paused clock.
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use leasehold::Leases;
 
@@ -81,4 +82,16 @@ async fn a_room_that_keeps_failing_is_started_once_per_pause() {
     // Each room appears and disappears.
     let rooms = std::iter::from_fn(|| changes.try_recv()).count() / 2;
     assert!((5..=12).contains(&rooms), "{rooms} rooms");
+}
+
+#[test]
+fn a_caller_does_not_spin_while_the_runtime_shuts_down() {
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    let handle = runtime.handle().clone();
+    drop(runtime);
+    // It drops each new task at once.
+    let _context = handle.enter();
+    let chat = Chat::new(Registry::new());
+    let room = find_or_start(&chat, "lobby").now_or_never().unwrap().unwrap();
+    assert!(room.lease().check().is_err());
 }
