@@ -3,7 +3,7 @@
 
 use std::thread;
 
-use leasehold::{Holder, Lease};
+use leasehold::{Holder, KeyedLock, Lease};
 
 use super::huge_pages::{bytes_with_flag, disable_huge_pages};
 use super::rosters::resident_kib;
@@ -74,6 +74,24 @@ fn a_holders_burst_goes_back_to_the_os() {
 fn a_burst_of_holders_goes_back_to_the_os() {
     own_process!();
     gauge_follows_the_resident_memory(|world, _, key| world.acquire("bob", key));
+}
+
+#[test]
+fn the_gauge_of_a_lock_follows_the_memory_of_its_survivors() {
+    own_process!();
+    if is_emulated() {
+        return;
+    }
+    disable_huge_pages();
+    let start = resident_bytes();
+    let lock = KeyedLock::<u64>::new();
+    let guards = Vec::from_iter((0..1_000_000).map(|key| lock.lock(key).wait()));
+    let mut survivors = Vec::from_iter(guards.into_iter().skip(999_600));
+    survivors.shrink_to_fit();
+    lock.shrink_to_fit();
+    let resident = resident_bytes() - start;
+    let gauge = lock.memory_bytes();
+    assert!(gauge < resident + resident / 5, "{gauge} for {resident}");
 }
 
 /// glibc writes the zeros of a block that it takes from freed memory, so its unused part is resident too.

@@ -3,6 +3,7 @@
 use super::holder::Holder;
 use super::leases::Leases;
 use crate::key::Key;
+use crate::leases::index::dues::Expiry;
 
 impl<K: Key> Leases<K> {
     /// Gives the memory that a burst of leases has left behind back to the OS.
@@ -65,7 +66,7 @@ impl<K: Key> Leases<K> {
     /// See [`shrink_to_fit`](Self::shrink_to_fit).
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        self.state().memory_bytes()
+        self.state().memory_bytes(Expiry::ByScans)
     }
 }
 
@@ -77,6 +78,6 @@ impl<K: Key> Holder<K> {
 
     /// Like [`Leases::memory_bytes`], for the holder of a keyed lock.
     pub(crate) fn lock_bytes(&self) -> usize {
-        self.state().leases.memory_bytes()
+        self.state().leases.memory_bytes(Expiry::Never)
     }
 }

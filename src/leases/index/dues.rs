@@ -39,6 +39,14 @@ pub(super) const LINES_PER_DUE: usize = if GROUP < 2 { GROUP } else { 2 };
 const DUES_PER_GROUP: usize = GROUP / LINES_PER_DUE;
 const _: () = assert!(DUES_PER_GROUP <= u64::BITS as usize);
 
+/// How the leases in an index expire.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Expiry {
+    ByScans,
+    /// They are the guards of a keyed lock, so the dues are never written, and take no memory.
+    Never,
+}
+
 /// Rounds a tick down by less than `slack`, to one that many leases share.
 #[inline]
 pub(super) fn round_down(tick: u64, slack: u64) -> u64 {

@@ -8,6 +8,7 @@ use super::holder::{HolderState, TenureData};
 use super::leases::LeasesState;
 use super::roster::Roster;
 use crate::key::Key;
+use crate::leases::index::dues::Expiry;
 use crate::threads::wait_budget::WaitBudget;
 
 impl<K: Key> LeasesState<K> {
@@ -43,11 +44,11 @@ impl<K: Key> LeasesState<K> {
         }
     }
 
-    pub(in crate::leases) fn memory_bytes(&self) -> usize {
+    pub(in crate::leases) fn memory_bytes(&self, expiry: Expiry) -> usize {
         // Nearly every roster belongs to a holder or a lane.
         let per_roster = arc_bytes::<Roster<TenureData<K>>>() + arc_bytes::<HolderState<K>>();
         let mut bytes = size_of::<Self>() + self.rosters.bytes(per_roster);
-        bytes += self.index.as_ref().map_or(0, |index| index.bytes());
+        bytes += self.index.as_ref().map_or(0, |index| index.bytes(expiry));
         bytes += self.queues.get().map_or(0, |queues| queues.bytes());
         bytes += self.plain.backend.bytes();
         // Remote permits have the backend of the plain leases.

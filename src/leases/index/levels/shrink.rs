@@ -19,7 +19,7 @@ use core::ops::ControlFlow;
 use core::ptr::NonNull;
 
 use super::Index;
-use crate::leases::index::dues::LINES_PER_DUE;
+use crate::leases::index::dues::{Expiry, LINES_PER_DUE};
 use crate::leases::index::level::LINES;
 use crate::leases::index::level_word::Levels;
 use crate::leases::index::line::{Classes, Line};
@@ -206,9 +206,9 @@ impl Index {
 
 impl Index {
     /// Returns about how much memory the index keeps resident. Hashes are uniform, so a level that has been active counts in
-    /// full. So do its dues, although a keyed lock never writes them.
+    /// full.
     #[inline]
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self, expiry: Expiry) -> usize {
         let levels = self.levels();
         let pages_per_page_of_dues = LINES_PER_DUE * size_of::<Line>() / size_of::<u64>();
         let mut bytes = size_of_val(&*self.first.lines);
@@ -219,7 +219,7 @@ impl Index {
                 bytes += size_of_val(pages.lines_on(page));
                 // A survivor keeps as much of the dues as of the lines: one OS page.
                 let dues = page / pages_per_page_of_dues;
-                if mem::replace(&mut counted_dues, dues) != dues {
+                if expiry == Expiry::ByScans && mem::replace(&mut counted_dues, dues) != dues {
                     bytes += os_page();
                 }
             }
@@ -273,13 +273,13 @@ mod tests {
         let leases = Leases::<u64>::default();
         let index = leases.state().index();
         index.grow_after(0);
-        let grown = index.bytes();
+        let grown = index.bytes(super::Expiry::Never);
         index.shrink(&Domain::new(), &super::WaitBudget::new(), &|| None);
-        assert_eq!(index.bytes(), grown);
+        assert_eq!(index.bytes(super::Expiry::Never), grown);
 
         index.grow_after(0);
         assert_eq!(index.active(), 1, "the pause of growth has ended");
         leases.shrink_to_fit();
-        assert!(index.bytes() < grown);
+        assert!(index.bytes(super::Expiry::Never) < grown);
     }
 }
