@@ -43,7 +43,7 @@ const _: () = assert!(DUES_PER_GROUP <= u64::BITS as usize);
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Expiry {
     ByScans,
-    /// They are the guards of a keyed lock, so the dues are never written, and take no memory.
+    /// They are the guards of a keyed lock, for which only a contended request writes a due. So the gauge leaves the dues out.
     Never,
 }
 
