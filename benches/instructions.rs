@@ -319,7 +319,7 @@ fn grant_release_evicting(times: u64) {
     let mut request = || {
         number += 1;
         let random = FixedState::default().hash_one(number);
-        let key = if number % 10 == 0 { random } else { random % 3_000 };
+        let key = if number.is_multiple_of(10) { random } else { random % 3_000 };
         drop(table.try_acquire(&key, holder(1), TERM).expect("it is free"));
         table.clock().advance(Duration::from_micros(1));
     };
