@@ -327,11 +327,13 @@ fn grant_release_evicting(times: u64) {
     counted(times, request);
 }
 
+/// So few keys split no page under any seed, so a request scans one page per shard.
 fn refusal_full(times: u64) {
-    let table = bounded_table(300);
+    let table = bounded_table(64);
     let take = |key| table.try_acquire(&key, holder(1), TERM);
-    let _held = Vec::from_iter((0..300).map(|key| take(key).expect("there is room")));
-    counted(times, || assert!(take(300).is_err()));
+    let _held = Vec::from_iter((0..64).map(|key| take(key).expect("there is room")));
+    let mut new_keys = 64..;
+    counted(times, || assert!(take(new_keys.next().expect("it has no end")).is_err()));
 }
 
 fn grant_release_resource(times: u64) {
@@ -951,12 +953,12 @@ fn compare(compiler: &str, counts: &[(&str, u64)]) -> io::Result<bool> {
 /// Counts an operation, several times if it uses a hash table whose random seed moves the count.
 fn median_count(name: &str) -> io::Result<u64> {
     let is_seeded = matches!(name, "claim_finish" | "lease_heartbeat" | "map_update")
-        || matches!(name, "lease_expiry" | "grant_release_one_off_str")
+        || matches!(name, "lease_expiry" | "grant_release_one_off_str" | "refusal_full")
         || name.starts_with("runner_")
         || name.starts_with("session_");
     let runs = match name {
         // Single counts span more than the slack.
-        "lease_scan_visit" | "grant_release_aged" | "session_aged" => 21,
+        "lease_scan_visit" | "grant_release_aged" | "grant_release_evicting" | "session_aged" => 21,
         _ if is_seeded => 5,
         _ => 1,
     };
