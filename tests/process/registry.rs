@@ -7,13 +7,20 @@ use leasehold::registry::Registry;
 
 use super::huge_pages::disable_huge_pages;
 use super::leases_memory::{is_emulated, resident_bytes};
-use crate::support::own_process;
+use crate::support::process::{is_child, this_test};
 
 #[test]
 fn a_shrink_gives_back_most_of_a_burst() {
-    own_process!();
     if is_emulated() {
         return;
+    }
+    if !is_child() {
+        // `malloc_trim` leaves the free top of each arena but the first.
+        let output = this_test().env("MALLOC_ARENA_MAX", "1").output().unwrap();
+        return assert!(
+            String::from_utf8_lossy(&output.stdout).contains(" 1 passed"),
+            "{output:?}"
+        );
     }
     disable_huge_pages();
     let start = resident_bytes();
@@ -25,6 +32,6 @@ fn a_shrink_gives_back_most_of_a_burst() {
     owned.shrink_to_fit();
     registry.shrink_to_fit();
     let left = resident_bytes().saturating_sub(start);
-    assert!(left < peak / 5, "{left} of {peak} bytes are resident");
+    assert!(left < peak / 8, "{left} of {peak} bytes are resident");
     assert_eq!(registry.entries().len(), 10);
 }
