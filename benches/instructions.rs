@@ -327,7 +327,7 @@ fn grant_release_evicting(times: u64) {
     counted(times, request);
 }
 
-/// So few keys split no page under any seed, so a request scans one page per shard.
+/// So few keys almost never split a page, so a request scans one page per shard.
 fn refusal_full(times: u64) {
     let table = bounded_table(64);
     let take = |key| table.try_acquire(&key, holder(1), TERM);
