@@ -101,19 +101,6 @@ impl Fence {
     }
 
     /// Returns the highest admitted token; `None` if there is none. Another thread may admit a higher one at any time.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::{Fence, Token};
-    ///
-    /// let fence = Fence::new();
-    /// assert_eq!(fence.highest(), None);
-    /// let token = Token::new(2).unwrap();
-    /// fence.admit(token)?;
-    /// assert_eq!(fence.highest(), Some(token));
-    /// # Ok::<(), leasehold::StaleToken>(())
-    /// ```
     #[must_use]
     pub fn highest(&self) -> Option<Token> {
         // Acquire: pairs with the Release in `admit`.
@@ -219,15 +206,6 @@ impl<T> Fenced<T> {
     ///
     /// The value may change as soon as `read` has returned. For a read-modify-write, use one call of
     /// [`write`](Self::write).
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::Fenced;
-    ///
-    /// let value = Fenced::new(String::from("old"));
-    /// assert_eq!(value.read(|text| text.len()), 3);
-    /// ```
     pub fn read<R>(&self, read: impl FnOnce(&T) -> R) -> R {
         read(&self.inner.lock().value)
     }
@@ -238,10 +216,6 @@ impl<T> Fenced<T> {
     /// # Errors
     ///
     /// [`StaleToken`] if a later writer has written. `read` was not called.
-    ///
-    /// # Example
-    ///
-    /// See [`Holder::shared`](crate::Holder::shared).
     pub fn read_shared<R>(
         &self,
         token: SharedToken,
@@ -257,34 +231,12 @@ impl<T> Fenced<T> {
 
     /// Returns the highest token that wrote; `None` if there is none. Another thread may write with a higher one at any
     /// time.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::{Fenced, Token};
-    ///
-    /// let value = Fenced::new(0);
-    /// value.write(Token::new(4).unwrap(), |v| *v = 1)?;
-    /// assert_eq!(value.highest(), Token::new(4));
-    /// # Ok::<(), leasehold::StaleToken>(())
-    /// ```
     #[must_use]
     pub fn highest(&self) -> Option<Token> {
         self.inner.lock().highest
     }
 
     /// Returns the value, and drops the fence.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::{Fenced, Token};
-    ///
-    /// let value = Fenced::new(0);
-    /// value.write(Token::new(4).unwrap(), |v| *v = 1)?;
-    /// assert_eq!(value.into_inner(), 1);
-    /// # Ok::<(), leasehold::StaleToken>(())
-    /// ```
     #[must_use]
     pub fn into_inner(self) -> T {
         self.inner.into_inner().value
@@ -292,14 +244,6 @@ impl<T> Fenced<T> {
 
     /// Returns a mutable reference to the value. This needs neither a token nor the lock, as the caller has the only
     /// reference.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// let mut value = leasehold::Fenced::new(1);
-    /// *value.get_mut() += 1;
-    /// assert_eq!(value.into_inner(), 2);
-    /// ```
     #[must_use]
     pub fn get_mut(&mut self) -> &mut T {
         &mut self.inner.get_mut().value

@@ -81,14 +81,6 @@ impl HolderId {
     ///
     /// If 2^45 ids were minted. At a million ids a second, that takes a year: mint an id for each worker or actor, not
     /// for each task. The counter does not wrap, as two holders would then have the same id.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::HolderId;
-    ///
-    /// assert_ne!(HolderId::mint(), HolderId::mint());
-    /// ```
     #[must_use]
     pub fn mint() -> Self {
         Self::mint_many(1)
@@ -108,15 +100,6 @@ impl HolderId {
     }
 
     /// Returns the number.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::HolderId;
-    ///
-    /// assert_eq!(HolderId::new(7)?.get(), 7);
-    /// # Ok::<(), leasehold::table::InvalidHolder>(())
-    /// ```
     #[must_use]
     pub const fn get(self) -> u64 {
         self.0.get()
@@ -229,14 +212,6 @@ impl Token {
     }
 
     /// Returns the number.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::Token;
-    ///
-    /// assert_eq!(Token::new(3).unwrap().get(), 3);
-    /// ```
     #[must_use]
     pub const fn get(self) -> u64 {
         self.0.get()

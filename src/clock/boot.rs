@@ -37,10 +37,6 @@ pub struct BootClock;
 
 impl BootClock {
     /// Returns the clock. It has no state and needs no calibration.
-    ///
-    /// # Example
-    ///
-    /// See [`BootClock`].
     #[must_use]
     pub const fn new() -> Self {
         Self

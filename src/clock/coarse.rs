@@ -115,16 +115,6 @@ impl CoarseClock {
     /// # Errors
     ///
     /// [`CoarseClockError::Thread`] if the thread cannot be spawned.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::clock::{Clock, CoarseClock};
-    ///
-    /// let clock = CoarseClock::new()?;
-    /// assert_eq!(clock.rate().duration_floor(1), CoarseClock::PERIOD_DEFAULT);
-    /// # Ok::<(), leasehold::clock::CoarseClockError>(())
-    /// ```
     pub fn new() -> Result<Self, CoarseClockError> {
         Self::with_period(Self::PERIOD_DEFAULT)
     }

@@ -51,15 +51,6 @@ impl ManualClock {
     pub const START: u64 = 3_600_000_000;
 
     /// Creates a clock at the tick [`START`](Self::START).
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::clock::{Clock, ManualClock};
-    ///
-    /// let clock = ManualClock::new();
-    /// assert_eq!(clock.now(), clock.now()); // It stands still.
-    /// ```
     #[must_use]
     pub fn new() -> Self {
         Self::starting_at(Self::START)
@@ -100,31 +91,11 @@ impl ManualClock {
     }
 
     /// Moves the time forward by `ticks`.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::clock::{Clock, ManualClock};
-    ///
-    /// let clock = ManualClock::starting_at(10);
-    /// clock.advance_ticks(5);
-    /// assert_eq!(clock.now(), 15);
-    /// ```
     pub fn advance_ticks(&self, ticks: u64) {
         self.update(|now| now.saturating_add(ticks));
     }
 
     /// Moves the time to `tick`, forward or back.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::clock::{Clock, ManualClock};
-    ///
-    /// let clock = ManualClock::new();
-    /// clock.set(7);
-    /// assert_eq!(clock.now(), 7);
-    /// ```
     pub fn set(&self, tick: u64) {
         // Relaxed: as in `now`.
         self.tick.store(tick, Ordering::Relaxed);

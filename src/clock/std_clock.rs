@@ -49,15 +49,6 @@ pub(super) fn ticks(time: Duration) -> u64 {
 
 impl StdClock {
     /// Creates a clock whose tick 0 is now.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::clock::{Clock, StdClock};
-    ///
-    /// let clock = StdClock::new();
-    /// assert!(clock.now() < clock.rate().ticks_floor(std::time::Duration::from_secs(60)));
-    /// ```
     #[must_use]
     pub fn new() -> Self {
         Self { origin: Instant::now() }

@@ -47,10 +47,6 @@ impl Timing {
     /// # Errors
     ///
     /// [`TimingError::TooShort`] if the promise is shorter than a millisecond.
-    ///
-    /// # Example
-    ///
-    /// See [`Timing`].
     pub fn new(promise: Duration) -> Result<Self, TimingError> {
         if promise < Duration::from_millis(1) {
             return Err(TimingError::TooShort { promise });

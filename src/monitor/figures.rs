@@ -3,11 +3,7 @@
 use crate::monitor::histogram::Histogram;
 use crate::monitor::stats::Stats;
 
-/// One metric of [`Stats`], with the metadata that an exporter needs.
-///
-/// # Example
-///
-/// See [`Stats::iter`].
+/// One metric of [`Stats`], with the metadata that an exporter needs. Returned by [`Stats::iter`].
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Figure<'a> {
@@ -24,10 +20,6 @@ pub struct Figure<'a> {
 }
 
 /// The value of a [`Figure`].
-///
-/// # Example
-///
-/// See [`Stats::iter`].
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Value<'a> {
     /// A monotonic counter.

@@ -62,25 +62,12 @@ impl Histogram {
     }
 
     /// Returns the number of samples.
-    ///
-    /// # Example
-    ///
-    /// See [`Histogram`].
     #[must_use]
     pub fn count(&self) -> u64 {
         self.counts.iter().sum()
     }
 
     /// Returns the sum of all durations.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::metrics::Histogram;
-    /// use std::time::Duration;
-    ///
-    /// assert_eq!(Histogram::default().sum(), Duration::ZERO);
-    /// ```
     #[must_use]
     pub fn sum(&self) -> Duration {
         self.sum
@@ -89,10 +76,6 @@ impl Histogram {
     /// Returns an upper bound for the quantile `q`: the median for 0.5, the maximum for 1. The result is a bucket
     /// bound, so it can be up to 2.5 times too high. It is zero for an empty histogram, and [`Duration::MAX`] above
     /// 5000 s.
-    ///
-    /// # Example
-    ///
-    /// See [`Histogram`].
     #[must_use]
     pub fn quantile(&self, q: f64) -> Duration {
         let count = self.count();

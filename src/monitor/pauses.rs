@@ -51,10 +51,6 @@ impl PauseMonitor {
     /// # Errors
     ///
     /// Fails if the thread cannot be spawned.
-    ///
-    /// # Example
-    ///
-    /// See [`PauseMonitor`].
     pub fn start() -> io::Result<Self> {
         let pauses = Arc::new(Mutex::new(Pauses::default()));
         // Taken here, so that a pause before the thread's first step counts.
@@ -64,10 +60,6 @@ impl PauseMonitor {
     }
 
     /// Returns the longest pause so far.
-    ///
-    /// # Example
-    ///
-    /// See [`PauseMonitor`].
     #[must_use]
     pub fn longest(&self) -> Duration {
         self.pauses.lock().longest
@@ -77,10 +69,6 @@ impl PauseMonitor {
     /// freshly renewed lease.
     ///
     /// Pauses that are shorter than `limit` by up to an eighth may be counted, too.
-    ///
-    /// # Example
-    ///
-    /// See [`PauseMonitor`].
     #[must_use]
     pub fn longer_than(&self, limit: Duration) -> u64 {
         self.pauses.lock().longer_than(limit)

@@ -60,10 +60,6 @@ impl<K> Recording<K> {
 
     /// Records a rejected write. Call this when a [`Fenced`](crate::Fenced) value or a database rejects a token,
     /// because the leases cannot observe that themselves.
-    ///
-    /// # Example
-    ///
-    /// See [`Recording`].
     pub fn refused(&self, key: impl IntoKey<K>, stale: &StaleToken) {
         self.log.refuse(key.into_key(), stale.offered);
     }
@@ -92,10 +88,6 @@ impl<K: fmt::Debug> Recording<K> {
     /// Returns the recording as JSON trace events, for [Perfetto](https://ui.perfetto.dev) or `chrome://tracing`. Each
     /// key has a track, on which its leases are labelled with their holders. Timestamps are in UTC, and advance from
     /// the start of the recording by the clock of the leases.
-    ///
-    /// # Example
-    ///
-    /// See [`Recording`].
     #[must_use]
     pub fn to_trace(&self) -> String {
         trace::write(&Timeline::of(&self.log.snapshot()))
@@ -104,10 +96,6 @@ impl<K: fmt::Debug> Recording<K> {
     /// Renders the recording as an SVG image that suits both light and dark pages.
     ///
     /// The image is readable for a few dozen leases. For more, use [`to_trace`](Self::to_trace).
-    ///
-    /// # Example
-    ///
-    /// See [`Recording`].
     #[must_use]
     pub fn to_svg(&self) -> String {
         svg::write(&Timeline::of(&self.log.snapshot()))

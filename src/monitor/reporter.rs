@@ -54,10 +54,6 @@ struct Total {
 
 impl Reporter {
     /// Creates a reporter whose metrics have this name as the label `leases`.
-    ///
-    /// # Example
-    ///
-    /// See [`Reporter`].
     #[must_use]
     pub fn new(leases: impl Into<String>) -> Self {
         Self { leases: leases.into(), reported: HashMap::new(), counters: HashMap::new() }
@@ -78,10 +74,6 @@ impl Reporter {
     }
 
     /// Publishes the metrics to the installed recorder.
-    ///
-    /// # Example
-    ///
-    /// See [`Reporter`].
     pub fn report(&mut self, stats: &Stats) {
         self.detect_restart(stats.iter().collect());
         for figure in stats {

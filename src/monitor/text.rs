@@ -11,11 +11,7 @@ use crate::monitor::pool::PoolMetrics;
 use crate::monitor::queue::QueueMetrics;
 use crate::monitor::stats::Stats;
 
-/// A text exposition format for metrics.
-///
-/// # Example
-///
-/// See [`Stats::to_text`].
+/// A text exposition format for metrics. Passed to [`Stats::to_text`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     /// The text format of Prometheus, version 0.0.4, which all scrapers read.
@@ -26,10 +22,6 @@ pub enum Format {
 
 impl Format {
     /// Returns the value for the HTTP `Content-Type` header. Prometheus 3 rejects a response without it.
-    ///
-    /// # Example
-    ///
-    /// See [`Stats::to_text`].
     #[must_use]
     pub const fn content_type(self) -> &'static str {
         match self {

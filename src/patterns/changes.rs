@@ -276,20 +276,6 @@ impl<T> Changes<T> {
     ///
     /// - [`RecvTimeoutError::Timeout`] if there was no change in that time.
     /// - [`RecvTimeoutError::Closed`] if there are no more changes.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::RecvTimeoutError;
-    /// use leasehold::leadership::Election;
-    /// use std::time::Duration;
-    ///
-    /// let election = Election::<()>::new();
-    /// let mut changes = election.observe();
-    /// changes.recv();
-    /// let none = changes.recv_timeout(Duration::from_millis(1));
-    /// assert_eq!(none.unwrap_err(), RecvTimeoutError::Timeout);
-    /// ```
     pub fn recv_timeout(&mut self, timeout: Duration) -> Result<T, RecvTimeoutError> {
         receive::recv_timeout(self.recv_async(), timeout)
     }
@@ -299,19 +285,6 @@ impl<T> Changes<T> {
     /// # Cancel safety
     ///
     /// If the future is dropped, no change is lost.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::leadership::Election;
-    ///
-    /// # let runtime = tokio::runtime::Builder::new_current_thread().build()?;
-    /// # runtime.block_on(async {
-    /// let mut changes = Election::<()>::new().observe();
-    /// assert!(changes.recv_async().await.unwrap().leader.is_none());
-    /// # });
-    /// # Ok::<(), std::io::Error>(())
-    /// ```
     pub async fn recv_async(&mut self) -> Option<T> {
         poll_fn(|cx| self.source.poll_change(Some(cx.waker()))).await
     }
@@ -336,10 +309,6 @@ impl<T> Changes<T> {
     }
 
     /// Returns a blocking iterator over the changes, which ends when the stream does.
-    ///
-    /// # Example
-    ///
-    /// See [`Changes`].
     pub fn iter(&mut self) -> impl Iterator<Item = T> {
         iter::from_fn(|| self.recv())
     }

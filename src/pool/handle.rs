@@ -110,10 +110,6 @@ impl Pool {
     ///
     /// Once it has started, the closure must return or [renew](Work::renew) its lease within one term (TTL), or it counts as
     /// hung. It runs at most once. It may submit to its own pool, but [not wait](super::PoolError::Reentrant) for the result.
-    ///
-    /// # Example
-    ///
-    /// See [`Pool`] and [`Work`].
     #[doc(alias("spawn", "execute", "submit"))]
     #[track_caller]
     pub fn run<R: Send + 'static>(
@@ -215,10 +211,6 @@ impl Pool {
     }
 
     /// Returns the gauges of [`stats`](Self::stats), and counters of how closures have ended. In a forked child, all are zero.
-    ///
-    /// # Example
-    ///
-    /// See [`PoolMetrics::to_text`].
     #[must_use]
     #[inline]
     pub fn metrics(&self) -> PoolMetrics {

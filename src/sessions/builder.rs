@@ -160,13 +160,6 @@ impl<K: Key, V: Send + 'static> SessionsBuilder<K, V> {
 
     /// Sets whether the sessions ask Linux for huge pages from about 185,000 entries on (default: yes), as a
     /// [table](crate::table::Builder::huge_pages) does. Turn it off if a seccomp filter forbids that `madvise`.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// let sessions = leasehold::Sessions::<u64, String>::builder().huge_pages(false).build();
-    /// # assert!(sessions.is_empty());
-    /// ```
     pub fn huge_pages(self, huge_pages: bool) -> Self {
         Self { huge_pages, ..self }
     }

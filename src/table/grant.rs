@@ -61,57 +61,18 @@ impl Grant {
     }
 
     /// Returns the id of the table that granted the lease.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::{HolderId, LeaseTable};
-    /// use std::time::Duration;
-    ///
-    /// let table: LeaseTable<u64> = LeaseTable::new();
-    /// let me = HolderId::mint();
-    /// let grant = table.try_acquire(&1, me, Duration::from_secs(5))?.into_grant();
-    /// assert_eq!(grant.table(), table.id());
-    /// # Ok::<(), leasehold::table::TryAcquireError>(())
-    /// ```
     #[must_use]
     pub fn table(self) -> TableId {
         self.table
     }
 
     /// Returns the fencing token of the lease.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::{HolderId, LeaseTable};
-    /// use std::time::Duration;
-    ///
-    /// let table: LeaseTable<u64> = LeaseTable::new();
-    /// let me = HolderId::mint();
-    /// let grant = table.try_acquire(&1, me, Duration::from_secs(5))?.into_grant();
-    /// assert_eq!(grant.token(), table.inspect(&1).unwrap().token);
-    /// # Ok::<(), leasehold::table::TryAcquireError>(())
-    /// ```
     #[must_use]
     pub fn token(self) -> Token {
         self.token
     }
 
     /// Returns the holder of the lease.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::{HolderId, LeaseTable};
-    /// use std::time::Duration;
-    ///
-    /// let table: LeaseTable<u64> = LeaseTable::new();
-    /// let me = HolderId::mint();
-    /// let grant = table.try_acquire(&1, me, Duration::from_secs(5))?.into_grant();
-    /// assert_eq!(grant.holder(), me);
-    /// # Ok::<(), leasehold::table::TryAcquireError>(())
-    /// ```
     #[must_use]
     pub fn holder(self) -> HolderId {
         self.holder

@@ -128,18 +128,6 @@ impl<'t, K: Key, S: BuildHasher, C: Clock> LeaseGuard<'t, K, S, C> {
 
 impl<K: Key, S: BuildHasher, C: Clock> LeaseGuard<'_, K, S, C> {
     /// Returns the fencing token. Pass it to whatever the lease protects.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::{HolderId, LeaseTable};
-    /// use std::time::Duration;
-    ///
-    /// let table: LeaseTable<u64> = LeaseTable::new();
-    /// let lease = table.try_acquire(&1, HolderId::mint(), Duration::from_secs(5))?;
-    /// assert_eq!(table.inspect(&1).unwrap().token, lease.token());
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
     #[inline]
     #[must_use]
     pub fn token(&self) -> Token {
@@ -147,19 +135,6 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseGuard<'_, K, S, C> {
     }
 
     /// Returns the holder of the lease.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::{HolderId, LeaseTable};
-    /// use std::time::Duration;
-    ///
-    /// let table: LeaseTable<u64> = LeaseTable::new();
-    /// let me = HolderId::mint();
-    /// let lease = table.try_acquire(&1, me, Duration::from_secs(5))?;
-    /// assert_eq!(lease.holder(), me);
-    /// # Ok::<(), leasehold::table::TryAcquireError>(())
-    /// ```
     #[inline]
     #[must_use]
     pub fn holder(&self) -> HolderId {
@@ -168,18 +143,6 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseGuard<'_, K, S, C> {
 
     /// Returns a clone of the resource's key. Returns `None` if the lease ended so long ago that the table has evicted
     /// the resource.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::{HolderId, LeaseTable};
-    /// use std::time::Duration;
-    ///
-    /// let table: LeaseTable<u64> = LeaseTable::new();
-    /// let lease = table.try_acquire(&1, HolderId::mint(), Duration::from_secs(5))?;
-    /// assert_eq!(lease.key(), Some(1));
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
     #[must_use]
     pub fn key(&self) -> Option<K> {
         self.engine.key_of(&self.handle)
@@ -315,19 +278,6 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseGuard<'_, K, S, C> {
     /// # Errors
     ///
     /// [`Lost`] if the lease had ended before. Then nothing changes.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::{HolderId, LeaseTable};
-    /// use std::time::Duration;
-    ///
-    /// let table: LeaseTable<u64> = LeaseTable::new();
-    /// let lease = table.try_acquire(&1, HolderId::mint(), Duration::from_secs(5))?;
-    /// lease.release()?;
-    /// assert!(table.inspect(&1).is_none());
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
     // Always: only then does the handle stay in registers between a grant and its release.
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub fn release(self) -> Result<(), Lost> {

@@ -205,20 +205,6 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     }
 
     /// Returns the lease on a resource, or `None` if the resource has no valid lease now.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::{HolderId, LeaseTable};
-    /// use std::time::Duration;
-    ///
-    /// let table: LeaseTable<u64> = LeaseTable::new();
-    /// let lease = table.try_acquire(&1, HolderId::mint(), Duration::from_secs(5))?;
-    /// assert_eq!(table.inspect(&1).unwrap().holder, Some(lease.holder()));
-    /// drop(lease);
-    /// assert!(table.inspect(&1).is_none());
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
     #[must_use]
     pub fn inspect<Q>(&self, key: &Q) -> Option<LeaseInfo>
     where
@@ -270,19 +256,6 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// - [`RenewError::TermZero`], [`RenewError::TermTooLong`]: the term is not allowed. The lease did not change.
     /// - [`RenewError::Closing`]: the lease is being revoked. It is valid for a while, but cannot be renewed.
     /// - [`RenewError::Lost`]: the lease has ended, or another table granted it ([`Lost::Gone`]).
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::{HolderId, LeaseTable};
-    /// use std::time::Duration;
-    ///
-    /// let table: LeaseTable<u64> = LeaseTable::new();
-    /// let grant = table.try_acquire(&1, HolderId::mint(), Duration::from_secs(5))?.into_grant();
-    /// table.renew(grant, Duration::from_secs(10))?;
-    /// assert!(table.inspect(&1).unwrap().remaining > Duration::from_secs(6));
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
     #[inline]
     pub fn renew(&self, grant: Grant, term: Duration) -> Result<(), RenewError> {
         self.expect_own(grant)?;

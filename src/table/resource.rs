@@ -50,17 +50,6 @@ impl<K: Key, S: BuildHasher, C: Clock> Resource<K, S, C> {
     }
 
     /// Returns the key of the resource.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::LeaseTable;
-    ///
-    /// let table: LeaseTable<String> = LeaseTable::new();
-    /// let printer = table.resource("printer")?;
-    /// assert_eq!(printer.key(), "printer");
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
     #[must_use]
     pub fn key(&self) -> &K {
         &self.key
@@ -78,19 +67,6 @@ impl<K: Key, S: BuildHasher, C: Clock> Resource<K, S, C> {
     /// # Panics
     ///
     /// If the key's `Hash`, `Eq`, `Clone` or `Drop` panics. The table stays usable.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::{HolderId, LeaseTable};
-    /// use std::time::Duration;
-    ///
-    /// let table: LeaseTable<String> = LeaseTable::new();
-    /// let printer = table.resource("printer")?;
-    /// let lease = printer.try_acquire(HolderId::mint(), Duration::from_secs(1))?;
-    /// assert_eq!(table.inspect("printer").unwrap().token, lease.token());
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
     // Always: returned through memory, a lease costs as much as a compare-exchange more.
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub fn try_acquire(
@@ -157,20 +133,6 @@ impl<K: Key, S: BuildHasher, C: Clock> Resource<K, S, C> {
     }
 
     /// Returns the lease on the resource, or `None` if it has no valid lease now.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::{HolderId, LeaseTable};
-    /// use std::time::Duration;
-    ///
-    /// let table: LeaseTable<String> = LeaseTable::new();
-    /// let printer = table.resource("printer")?;
-    /// assert!(printer.inspect().is_none());
-    /// let lease = printer.try_acquire(HolderId::mint(), Duration::from_secs(1))?;
-    /// assert_eq!(printer.inspect().unwrap().token, lease.token());
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
     #[must_use]
     pub fn inspect(&self) -> Option<LeaseInfo> {
         self.engine.inspect(&self.key)
@@ -182,20 +144,6 @@ impl<K: Key, S: BuildHasher, C: Clock> Resource<K, S, C> {
     /// # Errors
     ///
     /// [`NotHeld`] if the resource has no valid lease.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::{HolderId, LeaseTable, Revoke};
-    /// use std::time::Duration;
-    ///
-    /// let table: LeaseTable<String> = LeaseTable::new();
-    /// let printer = table.resource("printer")?;
-    /// let lease = printer.try_acquire(HolderId::mint(), Duration::from_secs(1))?;
-    /// printer.revoke(Revoke::Now)?;
-    /// assert!(lease.check().is_err());
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
     pub fn revoke(&self, how: Revoke) -> Result<LeaseInfo, NotHeld> {
         self.engine.revoke(&self.key, how)
     }

@@ -63,10 +63,6 @@ impl<K, S, C> WeakLeaseTable<K, S, C> {
 
 impl<K, S, C> LeaseTable<K, S, C> {
     /// Returns a handle that does not keep the table alive.
-    ///
-    /// # Example
-    ///
-    /// See [`WeakLeaseTable`].
     #[must_use]
     pub fn downgrade(&self) -> WeakLeaseTable<K, S, C> {
         WeakLeaseTable { engine: crate::sync::std_arc::Arc::downgrade(&self.engine) }

@@ -73,10 +73,6 @@ struct Node<K: Key> {
 
 impl<K: Key> Cluster<K> {
     /// Creates a cluster with an in-memory grantor.
-    ///
-    /// # Example
-    ///
-    /// See [`Cluster`].
     #[must_use]
     pub fn new(timing: Timing, seed: u64) -> Self {
         let clock = ManualClock::new();
@@ -104,10 +100,6 @@ impl<K: Key> Cluster<K> {
     }
 
     /// Adds a process.
-    ///
-    /// # Example
-    ///
-    /// See [`Cluster`].
     #[must_use]
     pub fn process(&self) -> Process<K> {
         let table = table(&self.clock);
@@ -126,10 +118,6 @@ impl<K: Key> Cluster<K> {
     }
 
     /// Advances the clock, running the grantor and all processes that are not [paused](Process::pause).
-    ///
-    /// # Example
-    ///
-    /// See [`Cluster`].
     pub fn pass(&self, time: Duration) {
         // The clock counts whole microseconds.
         let micros = (self.timing.attempt() / 4).as_micros().max(1);
@@ -204,20 +192,12 @@ impl<K: Key> Node<K> {
 
 impl<K: Key> Process<K> {
     /// Returns the leases of the process.
-    ///
-    /// # Example
-    ///
-    /// See [`Cluster`].
     #[must_use]
     pub fn leases(&self) -> &Leases<K> {
         &self.node.leases
     }
 
     /// Returns the network between the process and the grantor.
-    ///
-    /// # Example
-    ///
-    /// See [`Cluster`].
     #[must_use]
     pub fn faults(&self) -> &Faults<K> {
         &self.node.faults
@@ -248,10 +228,6 @@ impl<K: Key> Process<K> {
     }
 
     /// Resumes the process. The responses that it has missed arrive when the cluster [runs](Cluster::run).
-    ///
-    /// # Example
-    ///
-    /// See [`pause`](Self::pause).
     pub fn resume(&self) {
         *self.node.is_paused.lock() = false;
         self.node.faults.pause(false);

@@ -146,10 +146,6 @@ pub struct Conformance<G> {
 
 impl<G: Grantor<String>> Conformance<G> {
     /// Creates a suite for the grantor to which this function connects. Each connection stands for a process.
-    ///
-    /// # Example
-    ///
-    /// See [`Conformance`].
     pub fn new(connect: impl Fn(Timing) -> G + 'static) -> Self {
         Self { connect: Box::new(connect), pass: None, promise: Duration::from_secs(1) }
     }

@@ -292,10 +292,6 @@ impl<K: Send + Sync + 'static> Client<K> for Network<K> {
 
 impl<K: Send + Sync + 'static> Faults<K> {
     /// Wraps one process's connection, initially with [no faults](Trouble::none).
-    ///
-    /// # Example
-    ///
-    /// See [`Faults`].
     pub fn new(grantor: impl Grantor<K>, clock: impl Clock, seed: u64) -> Self {
         let state = State {
             random: Random(seed),
@@ -319,10 +315,6 @@ impl<K: Send + Sync + 'static> Faults<K> {
 
     /// Sets the faults for all holders without an [override](Self::set_for), and delivers the messages that can now
     /// arrive.
-    ///
-    /// # Example
-    ///
-    /// See [`Faults`].
     pub fn set(&self, trouble: Trouble) {
         self.network.state.lock().trouble = trouble;
         self.run();

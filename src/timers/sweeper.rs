@@ -60,16 +60,6 @@ impl Default for Sweeper {
 
 impl Sweeper {
     /// Returns the default settings.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::{LeaseTable, Sweeper};
-    ///
-    /// let table = LeaseTable::<u64>::builder().sweeper(Sweeper::new()).build()?;
-    /// # let _ = table;
-    /// # Ok::<(), leasehold::table::BuildError>(())
-    /// ```
     pub fn new() -> Self {
         Self::default()
     }
@@ -81,16 +71,6 @@ impl Sweeper {
     /// sleep as long as there is anything to do.
     ///
     /// As long as anything is scheduled, the thread also wakes every 5 s, as the clock may have jumped.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::Sweeper;
-    /// use std::time::Duration;
-    ///
-    /// let patient = Sweeper::new().interval(Duration::from_secs(1));
-    /// assert_ne!(patient, Sweeper::new());
-    /// ```
     pub fn interval(mut self, interval: Duration) -> Self {
         self.interval = interval;
         self
@@ -100,28 +80,12 @@ impl Sweeper {
     ///
     /// If more pages are due, the thread sweeps again at once. Between two sweeps it takes account of the leases that
     /// were granted meanwhile.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::Sweeper;
-    ///
-    /// assert_ne!(Sweeper::new().budget(16), Sweeper::new());
-    /// ```
     pub fn budget(mut self, pages: usize) -> Self {
         self.budget = pages;
         self
     }
 
     /// Sets the name of the thread (default: `leasehold-sweeper`). It must not contain NUL bytes.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::Sweeper;
-    ///
-    /// assert_ne!(Sweeper::new().name("sessions"), Sweeper::new());
-    /// ```
     pub fn name(mut self, name: impl Into<Cow<'static, str>>) -> Self {
         self.name = name.into();
         self

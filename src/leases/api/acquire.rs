@@ -245,10 +245,6 @@ impl<K: Key> Acquire<K> {
     /// With zero, the request never queues. If the grant races with the timeout, the lease is returned. No runtime
     /// timer is needed: an awaited request uses the clock of the leases, and [`wait`](Self::wait) uses the system
     /// clock.
-    ///
-    /// # Example
-    ///
-    /// See [`Acquire`].
     pub fn timeout(mut self, limit: Duration) -> Self {
         self.timeout.limit = Some(limit);
         self
@@ -328,18 +324,6 @@ impl<K: Key> Acquire<K> {
     ///
     /// With `strict_fifo` the request does none of this, and so threads that loop on one key can form a convoy.
     /// Tasks, and requests with [`max_waiters`](Self::max_waiters), always queue at once.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::Leases;
-    /// use std::time::Duration;
-    ///
-    /// let me = Leases::new().holder("ann", Duration::from_secs(5));
-    /// let ticket = me.acquire("printer").strict_fifo().wait()?;
-    /// assert!(ticket.check().is_ok());
-    /// # Ok::<(), leasehold::AcquireError>(())
-    /// ```
     #[doc(alias = "fair")]
     pub fn strict_fifo(mut self) -> Self {
         self.backoff = Backoff::Never;
@@ -370,17 +354,6 @@ impl<K: Key> Acquire<K> {
     ///   wait.
     /// - [`QueueFull`](AcquireError::QueueFull): only with [`max_waiters`](Self::max_waiters).
     /// - [`Failed`](AcquireError::Failed): the request can never be granted. The message says why.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::Leases;
-    /// use std::time::Duration;
-    ///
-    /// let lease = Leases::new().holder("ann", Duration::from_secs(5)).acquire("report").wait()?;
-    /// assert!(lease.check().is_ok());
-    /// # Ok::<(), leasehold::AcquireError>(())
-    /// ```
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub fn wait(self) -> Granted<K> {
         self.wait_as::<false>(identity)

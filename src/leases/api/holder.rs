@@ -229,15 +229,6 @@ impl<K: Key> Holder<K> {
     }
 
     /// Returns the holder's name, which appears in logs and errors and is compared by [`reacquire`](Self::reacquire).
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::Leases;
-    /// use std::time::Duration;
-    ///
-    /// assert_eq!(Leases::new().holder("worker 7", Duration::from_secs(30)).name(), "worker 7");
-    /// ```
     #[must_use]
     pub fn name(&self) -> &str {
         &self.state.name

@@ -199,37 +199,18 @@ impl<K: Key> Lease<K> {
     /// # Errors
     ///
     /// [`Lost`] if the lease has ended.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::Leases;
-    /// use std::time::Duration;
-    ///
-    /// let lease = Leases::new().holder("ann", Duration::from_secs(5)).acquire("report").wait()?;
-    /// assert_eq!(lease.check()?, lease.token());
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
     #[inline]
     pub fn check(&self) -> Result<Token, Lost> {
         self.tenure.check()
     }
 
     /// Returns a handle with which other threads and tasks can check the lease, but not renew it.
-    ///
-    /// # Example
-    ///
-    /// See [`Watch`].
     #[must_use]
     pub fn watch(&self) -> Watch<K> {
         Watch::new(Tenure::clone(&self.tenure))
     }
 
     /// Returns a future that completes when the lease ends. A thread can [wait](Ended::wait) for it.
-    ///
-    /// # Example
-    ///
-    /// See [`Ended`].
     pub fn ended(&self) -> Ended<K> {
         Ended::new(Tenure::clone(&self.tenure))
     }
@@ -255,17 +236,6 @@ impl<K: Key> Lease<K> {
     }
 
     /// Returns the key.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::Leases;
-    /// use std::time::Duration;
-    ///
-    /// let lease = Leases::new().holder("ann", Duration::from_secs(5)).acquire("report").wait()?;
-    /// assert_eq!(lease.key(), "report");
-    /// # Ok::<(), leasehold::AcquireError>(())
-    /// ```
     #[must_use]
     pub fn key(&self) -> &K {
         &self.tenure.key

@@ -60,10 +60,6 @@ impl<K: Key> Leases<K> {
     /// the allocator keeps of dropped holders.
     ///
     /// This visits every holder, scans arrays of the peak's size and takes locks. Use it as a gauge, and not in each request.
-    ///
-    /// # Example
-    ///
-    /// See [`shrink_to_fit`](Self::shrink_to_fit).
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         self.state().memory_bytes(Expiry::ByScans)

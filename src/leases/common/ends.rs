@@ -67,17 +67,6 @@ impl<K> Ends<K> {
     ///
     /// - [`RecvTimeoutError::Timeout`] if no lease ended in that time.
     /// - [`RecvTimeoutError::Closed`] if the stream is closed and empty.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::{Leases, RecvTimeoutError};
-    /// use std::time::Duration;
-    ///
-    /// let leases = Leases::new();
-    /// let nothing = leases.ends().recv_timeout(Duration::from_millis(1));
-    /// assert_eq!(nothing, Err(RecvTimeoutError::Timeout));
-    /// ```
     pub fn recv_timeout(&mut self, timeout: Duration) -> Result<End<K>, RecvTimeoutError> {
         receive::recv_timeout(self.recv_async(), timeout)
     }
@@ -89,43 +78,11 @@ impl<K> Ends<K> {
     /// # Cancel safety
     ///
     /// This is cancel safe: dropping the future loses no event.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::{Cause, Leases};
-    /// use std::time::Duration;
-    ///
-    /// # let runtime = tokio::runtime::Builder::new_current_thread().build()?;
-    /// # runtime.block_on(async {
-    /// let leases = Leases::new();
-    /// let mut ends = leases.ends();
-    /// drop(leases.holder("ann", Duration::from_secs(5)).acquire("report").await?);
-    /// assert_eq!(ends.recv_async().await.unwrap().cause, Cause::Released);
-    /// # Ok::<(), leasehold::AcquireError>(())
-    /// # })?;
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
     pub async fn recv_async(&mut self) -> Option<End<K>> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
     /// Returns the next buffered event, without waiting.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::{Cause, Leases};
-    /// use std::time::Duration;
-    ///
-    /// let leases = Leases::new();
-    /// let mut ends = leases.ends();
-    /// drop(leases.holder("ann", Duration::from_secs(5)).acquire("report").wait()?);
-    /// let end = ends.try_recv().unwrap();
-    /// assert_eq!((end.key.as_str(), end.cause), ("report", Cause::Released));
-    /// assert!(ends.try_recv().is_none());
-    /// # Ok::<(), leasehold::AcquireError>(())
-    /// ```
     pub fn try_recv(&mut self) -> Option<End<K>> {
         if let Poll::Ready(end) = self.shared.receive(self.index, None) { end } else { None }
     }

@@ -29,10 +29,7 @@ impl SlotToken {
 }
 
 /// One [`Fenced`] value for each slot of a key, such as a pool of devices. Slots are locked independently.
-///
-/// # Example
-///
-/// See [`Holder::permit`](crate::Holder::permit).
+/// [`Holder::permit`](crate::Holder::permit) has an example.
 #[derive(Debug)]
 pub struct FencedSlots<T>(Box<[Fenced<T>]>);
 

@@ -14,10 +14,7 @@ use crate::leases::api::lease::Lease;
 use crate::leases::common::error::Lost;
 
 /// One of a limited number of leases on a key. It expires a term after its last renewal, and is released on drop.
-///
-/// # Example
-///
-/// See [`Holder::permit`](crate::Holder::permit).
+/// Created by [`Holder::permit`](crate::Holder::permit).
 #[must_use = "a permit that is dropped at once is released at once"]
 pub struct Permit<K: Key = String> {
     pub(super) lease: Lease<K>,
@@ -40,10 +37,7 @@ impl<K: Key> Permit<K> {
 }
 
 /// A reader's lease on a key. It expires a term after its own last renewal, and is released on drop.
-///
-/// # Example
-///
-/// See [`Holder::shared`](crate::Holder::shared).
+/// Created by [`Holder::shared`](crate::Holder::shared).
 #[must_use = "a lease that is dropped at once is released at once"]
 pub struct SharedLease<K: Key = String> {
     pub(super) lease: Lease<K>,

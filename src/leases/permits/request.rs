@@ -98,10 +98,6 @@ impl<K: Key> Holder<K> {
     ///
     /// It waits until all earlier [shared](Self::shared) and exclusive leases have ended, including this holder's own:
     /// there is no upgrade. Later readers queue behind it. **It does not conflict with a plain [`acquire`](Self::acquire).**
-    ///
-    /// # Example
-    ///
-    /// See [`shared`](Self::shared).
     #[inline]
     #[doc(alias = "write lock")]
     pub fn exclusive(&self, key: impl IntoKey<K>) -> AcquireExclusive<K> {

@@ -45,10 +45,6 @@ impl<K: Key> Leases<K> {
     ///
     /// Outside tests, give the table a [`BootClock`], as `on` does. The other clocks can stop while the machine is
     /// suspended, and a holder would then resume with a lease that the grantor has given to another process.
-    ///
-    /// # Example
-    ///
-    /// See [`testing`](crate::testing).
     pub fn with_table<S, C>(grantor: impl Grantor<K>, table: LeaseTable<K, S, C>) -> Self
     where
         S: BuildHasher + Send + Sync + 'static,

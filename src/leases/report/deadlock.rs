@@ -5,10 +5,6 @@ use core::fmt;
 use crate::sync::std_arc::Arc;
 
 /// A wait-for cycle among holders. Returned by [`Leases::deadlocks`](crate::Leases::deadlocks).
-///
-/// # Example
-///
-/// See [`Leases::deadlocks`](crate::Leases::deadlocks).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Deadlock<K = String> {

@@ -14,10 +14,6 @@ use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::Ordering;
 
 /// A snapshot of a held lease. Returned by [`Leases::holdings`].
-///
-/// # Example
-///
-/// See [`Leases::holdings`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]

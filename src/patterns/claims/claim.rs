@@ -59,10 +59,6 @@ impl<K: Key, T> Claim<K, T> {
     }
 
     /// Returns the item. The `Arc` does not borrow the claim, so you can renew while you use the item.
-    ///
-    /// # Example
-    ///
-    /// See [`Claim`].
     #[must_use]
     pub fn item(&self) -> Arc<T> {
         self.hold.item.value.clone()
@@ -91,10 +87,6 @@ impl<K: Key, T> Claim<K, T> {
     }
 
     /// Returns why the previous attempt failed: its worker's error, or how that worker lost its claim.
-    ///
-    /// # Example
-    ///
-    /// See [`attempt`](Self::attempt).
     #[must_use]
     pub fn last_error(&self) -> Option<&str> {
         self.hold.failures.as_ref().map(|failures| &*failures.last_error)
@@ -175,10 +167,6 @@ impl<K: Key, T> Claim<K, T> {
     /// # Errors
     ///
     /// [`Lost`] if the claim had already ended. The item goes, or has gone, to another worker.
-    ///
-    /// # Example
-    ///
-    /// See [`attempt`](Self::attempt).
     pub fn retry_in(self, delay: Duration, error: impl fmt::Display) -> Result<(), Lost> {
         self.end(Outcome::Failed(ErrorFormat::default().describe(&error).into(), delay))
     }
@@ -189,10 +177,6 @@ impl<K: Key, T> Claim<K, T> {
     /// # Errors
     ///
     /// [`Lost`] if the claim had already ended. The item goes, or has gone, to another worker.
-    ///
-    /// # Example
-    ///
-    /// See [`Claims::buried`](super::Claims::buried).
     pub fn bury(self, reason: impl fmt::Display) -> Result<(), Lost> {
         self.end(Outcome::Buried(ErrorFormat::default().describe(&reason).into()))
     }

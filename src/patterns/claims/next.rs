@@ -133,10 +133,6 @@ impl<K: Key, T> Next<K, T> {
     /// Sets the timeout, counted from the first poll. Default: no limit. With zero, the request does not wait.
     ///
     /// No runtime timer is needed.
-    ///
-    /// # Example
-    ///
-    /// See [`Next`].
     pub fn timeout(mut self, limit: Duration) -> Self {
         self.timeout.limit = Some(limit);
         self
@@ -178,10 +174,6 @@ impl<K: Key, T> Next<K, T> {
     ///
     /// [`NextError`] if the timeout elapses, the queue is closed and empty, the worker was ended, or no item can ever
     /// be claimed.
-    ///
-    /// # Example
-    ///
-    /// See [`Worker::next`](super::Worker::next).
     pub fn wait(mut self) -> Result<Claim<K, T>, NextError> {
         if let Some(done) = self.begin(|_| true) {
             return done;

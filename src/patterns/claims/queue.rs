@@ -63,10 +63,6 @@ impl<K: Key, T> Clone for Claims<K, T> {
 
 impl<T: Send + Sync + 'static> Claims<String, T> {
     /// Creates an empty queue with string keys.
-    ///
-    /// # Example
-    ///
-    /// See [`Claims`].
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -156,10 +152,6 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// # Panics
     ///
     /// Panics if `items` is zero.
-    ///
-    /// # Example
-    ///
-    /// See [`push_waiting`](Self::push_waiting).
     #[must_use = "this returns the queue"]
     #[doc(alias("backpressure", "bounded", "capacity"))]
     #[track_caller]
@@ -206,10 +198,6 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// # Errors
     ///
     /// Returns the item in a [`PushError`] if an unfinished item has this key, or the queue is full or closed.
-    ///
-    /// # Example
-    ///
-    /// See [`Claims`].
     pub fn push(&self, key: impl IntoKey<K>, item: T) -> Result<(), PushError<T>> {
         self.push_with(key, item, PushOptions::new())
     }
@@ -220,10 +208,6 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     ///
     /// Returns the item in a [`PushError`] if an unfinished item has this key and this is no
     /// [rerun](PushOptions::rerun), the term is invalid, its group is full, or the queue is full or closed.
-    ///
-    /// # Example
-    ///
-    /// See [`PushOptions`].
     pub fn push_with(
         &self,
         key: impl IntoKey<K>,
@@ -261,10 +245,6 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     ///
     /// A handler that neither returns nor [renews](crate::runner::Job::renew) within `term` counts as hung. The name
     /// appears in errors and traces. The runner does not keep the queue open.
-    ///
-    /// # Example
-    ///
-    /// See [`runner`](crate::runner).
     pub fn runner(&self, name: impl Into<Arc<str>>, term: Duration) -> Runner<T, K> {
         let worker = Worker::new(self.shared().clone(), name.into(), term, true);
         Runner::in_process(move |options| next_job(&worker, options), &self.shared().leases, term)
@@ -274,10 +254,6 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// longer than `term`, use [`renew_for`](crate::Lease::renew_for), or another worker gets the same item.
     ///
     /// The name is only a label, and need not be unique.
-    ///
-    /// # Example
-    ///
-    /// See [`Worker`].
     #[must_use]
     pub fn worker(&self, name: impl Into<Arc<str>>, term: Duration) -> Worker<K, T> {
         Worker::new(self.shared().clone(), name.into(), term, false)
@@ -336,10 +312,6 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     }
 
     /// Requeues a buried item and resets its attempts. Returns `false` if no buried item has this key.
-    ///
-    /// # Example
-    ///
-    /// See [`buried`](Self::buried).
     pub fn unbury(&self, key: impl IntoKey<K>) -> bool {
         let (shared, key) = (self.shared(), key.into_key());
         shared
@@ -389,10 +361,6 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     }
 
     /// Returns the [stats](Self::stats) together with the totals of finished jobs, retries and dead letters.
-    ///
-    /// # Example
-    ///
-    /// See [`QueueMetrics::to_text`].
     #[must_use]
     pub fn metrics(&self) -> QueueMetrics {
         self.shared().change_current(|state| state.metrics())
@@ -403,10 +371,6 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// has called `retry_in`.
     ///
     /// To finish a backlog in a way that also works on PostgreSQL, use [`until_empty`](super::Next::until_empty).
-    ///
-    /// # Example
-    ///
-    /// See [`Worker`].
     pub fn close(&self) {
         self.shared().change(State::close);
     }

@@ -135,10 +135,6 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
     /// # Panics
     ///
     /// A panic in `fill` reaches only this caller.
-    ///
-    /// # Example
-    ///
-    /// See [`Flights`].
     pub fn run(
         &self,
         key: impl IntoKey<K>,

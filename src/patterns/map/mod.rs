@@ -106,10 +106,6 @@ impl<K: Key, V> LeasedMap<K, V> {
     /// # Panics
     ///
     /// A panic in `change` propagates, and poisons this key until it is [reset](Self::reset).
-    ///
-    /// # Example
-    ///
-    /// See [`LeasedMap`].
     #[inline]
     pub fn update<R>(
         &self,

@@ -48,15 +48,12 @@ use crate::sync::std_atomic::{AtomicU16, Ordering};
 use crate::threads::processors::processors;
 
 /// A value that any thread can read while the lease of its holder is valid. Clones share the value.
+/// [The module](crate::reads) has an example.
 ///
 /// The holder [serves](Self::serve) the value under its lease. A read checks the lease and never extends it. Readers do
 /// not contend, because each thread writes only to its own cache line.
 ///
 /// Serve a `ReadLease` only under leases on one key, because it compares their tokens.
-///
-/// # Example
-///
-/// See [the module](crate::reads).
 pub struct ReadLease<T, K: Key = String> {
     shared: Arc<Shared<T, K>>,
 }
@@ -113,10 +110,6 @@ fn stripes() -> usize {
 
 impl<T, K: Key> ReadLease<T, K> {
     /// Creates a read lease that serves no value yet.
-    ///
-    /// # Example
-    ///
-    /// See [the module](crate::reads).
     #[must_use]
     pub fn new() -> Self {
         Self::with_remote(None)
@@ -319,10 +312,6 @@ impl<T, K: Key> ReadLease<T, K> {
     /// dropped. The revocation proceeds even if you drop the reply.
     ///
     /// The holder has `grace` to finish, during which reads are still served. Readers have no time limit.
-    ///
-    /// # Example
-    ///
-    /// See [`enter`](Self::enter).
     pub fn revoke(&self, grace: Duration) -> Reply<()>
     where
         T: Send + Sync + 'static,
@@ -373,10 +362,6 @@ impl<T, K: Key> ReadLease<T, K> {
     /// # Errors
     ///
     /// [`Unreachable`]: the grantor did not respond.
-    ///
-    /// # Example
-    ///
-    /// See [`on`](ReadLease::on).
     pub fn refresh(&self) -> Reply<Result<(), Unreachable>> {
         match &self.shared.remote {
             Some((_, owner)) => owner.poller.refresh(),
@@ -503,10 +488,6 @@ impl<T, K: Key> fmt::Debug for ReadLease<T, K> {
 ///
 /// It dereferences to the value that was served when it was created. A [revocation](ReadLease::revoke) waits for it, so
 /// hold it as briefly as a lock.
-///
-/// # Example
-///
-/// See [`ReadLease::enter`].
 #[must_use = "the section ends when this is dropped"]
 pub struct Reading<T, K: Key = String> {
     inside: Inside<T, K>,
@@ -555,11 +536,7 @@ impl<T: fmt::Debug, K: Key> fmt::Debug for Reading<T, K> {
     }
 }
 
-/// The result of a read, and its source.
-///
-/// # Example
-///
-/// See [`ReadLease::read`].
+/// The result of a read, and its source. Returned by [`ReadLease::read`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Answer<R> {
     /// The return value of `read` or `confirm`.
@@ -569,10 +546,6 @@ pub struct Answer<R> {
 }
 
 /// The source of a read's result.
-///
-/// # Example
-///
-/// See [`ReadLease::read`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Source {
@@ -583,10 +556,6 @@ pub enum Source {
 }
 
 /// The error of a read when no valid lease serves the value here.
-///
-/// # Example
-///
-/// See [`ReadLease::read`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Redirect {

@@ -6,11 +6,7 @@ use core::fmt;
 use crate::grantor::Payload;
 use crate::leases::Lost;
 
-/// Why a value was not replaced. The previous value is unchanged.
-///
-/// # Example
-///
-/// See [`Registration::try_set`](super::Registration::try_set).
+/// Why [`try_set`](super::Registration::try_set) did not replace a value. The previous value is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SetError {

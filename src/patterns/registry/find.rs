@@ -49,10 +49,6 @@ impl<K: Key, V: Send + Sync + 'static> Find<K, V> {
     }
 
     /// Sets the timeout, counted from the first poll. Default: no limit. No runtime timer is needed.
-    ///
-    /// # Example
-    ///
-    /// See [`Find`].
     pub fn timeout(mut self, limit: Duration) -> Self {
         self.timeout.limit = Some(limit);
         self
@@ -63,10 +59,6 @@ impl<K: Key, V: Send + Sync + 'static> Find<K, V> {
     /// # Errors
     ///
     /// [`FindError`] if the timeout elapses, or the registry is closed and the key has no owner.
-    ///
-    /// # Example
-    ///
-    /// See [`Registry::find`](super::Registry::find).
     pub fn wait(mut self) -> Found<K, V> {
         if let Some(entry) = self.valid_entry() {
             return Ok(entry);
@@ -128,10 +120,6 @@ impl<K: Key, V: Send + Sync + 'static> fmt::Debug for Find<K, V> {
 }
 
 /// The error of waiting for an entry or a leader.
-///
-/// # Example
-///
-/// See [`Find`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum FindError {

@@ -63,10 +63,6 @@ impl<K: Key, V: Send + Sync + 'static> Provider<K, V> {
 }
 
 /// The result of [`Provider::find_or_register`].
-///
-/// # Example
-///
-/// See [`Provider::find_or_register`].
 #[must_use = "a registration that is dropped at once is removed at once"]
 pub enum FoundOrRegistered<K: Key, V: Send + Sync + 'static> {
     /// The key has an owner, which may be the same provider. The request's value was dropped.
@@ -143,10 +139,6 @@ impl<K: Key, V: Send + Sync + 'static> FindOrRegister<K, V> {
     /// Sets the timeout, counted from the first poll. Default: no limit. No runtime timer is needed.
     ///
     /// With zero, the request makes one attempt. That fails while the key is held without a valid entry.
-    ///
-    /// # Example
-    ///
-    /// See [`FindOrRegister`].
     pub fn timeout(mut self, limit: Duration) -> Self {
         self.timeout.limit = Some(limit);
         self
@@ -162,10 +154,6 @@ impl<K: Key, V: Send + Sync + 'static> FindOrRegister<K, V> {
     /// # Panics
     ///
     /// Panics if the request has already completed.
-    ///
-    /// # Example
-    ///
-    /// See [`Provider::find_or_register`].
     #[inline]
     pub fn wait(self) -> Outcome<K, V> {
         match self.valid_entry() {

@@ -108,10 +108,6 @@ impl<K: Key, V: Send + Sync + 'static> Clone for Registry<K, V> {
 
 impl<V: Send + Sync + 'static> Registry<String, V> {
     /// Creates an empty in-process registry with string keys.
-    ///
-    /// # Example
-    ///
-    /// See [the module](self).
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -215,16 +211,6 @@ impl<K: Key, V: Send + Sync + 'static> Registry<K, V> {
     /// least half of the entries, and at least three, expire within one term, they are kept until `limit` elapses or
     /// they get a new owner.
     /// [`get`](Self::get) hides overdue entries, and [`get_or_overdue`](Self::get_or_overdue) returns them.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::registry::Registry;
-    /// use std::time::Duration;
-    ///
-    /// let registry = Registry::<String, u16>::new().keep_overdue(Duration::from_secs(60));
-    /// # drop(registry);
-    /// ```
     #[must_use]
     pub fn keep_overdue(self, limit: Duration) -> Self {
         self.owners.directory.set_keep_overdue(limit);
@@ -235,16 +221,6 @@ impl<K: Key, V: Send + Sync + 'static> Registry<K, V> {
     /// take longer than `term`, use [`renew_for`](crate::Lease::renew_for).
     ///
     /// The name identifies the provider to readers.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::registry::Registry;
-    /// use std::time::Duration;
-    ///
-    /// let registry = Registry::<String, u16>::new();
-    /// assert_eq!(registry.provider("node 1", Duration::from_secs(5)).name(), "node 1");
-    /// ```
     #[must_use]
     pub fn provider(&self, name: impl Into<Arc<str>>, term: Duration) -> Provider<K, V> {
         Provider::new(self.owners.clone(), name.into(), term)
@@ -325,20 +301,6 @@ impl<K: Key, V: Send + Sync + 'static> Registry<K, V> {
 
     /// Returns all current entries, in no particular order. Some may be [overdue](Self::keep_overdue): then the
     /// [check](crate::Watch::check) of their lease fails.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::registry::Registry;
-    /// use std::time::Duration;
-    ///
-    /// let registry = Registry::new();
-    /// let node = registry.provider("node 1", Duration::from_secs(5));
-    /// let owned = [node.register("mail", 25).wait()?, node.register("web", 80).wait()?];
-    /// assert_eq!(registry.entries().iter().map(|entry| entry.value()).sum::<u16>(), 105);
-    /// # drop(owned);
-    /// # Ok::<(), leasehold::AcquireError>(())
-    /// ```
     #[must_use]
     pub fn entries(&self) -> Vec<Entry<K, V>> {
         self.owners.directory.entries()
@@ -386,10 +348,6 @@ impl<K: Key, V: Send + Sync + 'static> Registry<K, V> {
     /// # Errors
     ///
     /// [`Unreachable`]: the grantor did not respond.
-    ///
-    /// # Example
-    ///
-    /// See [`on`](Self::on).
     pub fn refresh(&self) -> Reply<Result<(), Unreachable>> {
         match &self.owners.directory.mirror {
             Some(mirror) => mirror.poller.refresh(),
@@ -398,10 +356,6 @@ impl<K: Key, V: Send + Sync + 'static> Registry<K, V> {
     }
 
     /// Returns how many entries of other processes are currently hidden because their key or value does not decode.
-    ///
-    /// # Example
-    ///
-    /// See [`on`](Self::on).
     #[must_use]
     pub fn undecodable(&self) -> usize {
         self.owners.directory.mirror.as_ref().map_or(0, Mirror::undecodable)

@@ -141,19 +141,11 @@ impl<K: Key, V: Send + Sync + 'static> Provider<K, V> {
     }
 
     /// Ends the provider permanently, and removes its entries. Its waiting and future requests fail.
-    ///
-    /// # Example
-    ///
-    /// See [`Provider`].
     pub fn end(&self) {
         self.shared.state.holder.end();
     }
 
     /// Returns the provider's name.
-    ///
-    /// # Example
-    ///
-    /// See [`Registry::provider`](super::Registry::provider).
     #[must_use]
     pub fn name(&self) -> &str {
         &self.shared.state.name
@@ -203,10 +195,6 @@ type Registered<K, V> = Result<Registration<K, V>, AcquireError>;
 
 impl<K: Key, V: Send + Sync + 'static> Register<K, V> {
     /// Sets the timeout, counted from the first poll. Default: no limit.
-    ///
-    /// # Example
-    ///
-    /// See [`Register`].
     pub fn timeout(mut self, limit: Duration) -> Self {
         self.acquire = self.acquire.map(|acquire| acquire.timeout(limit));
         self
@@ -249,10 +237,6 @@ impl<K: Key, V: Send + Sync + 'static> Register<K, V> {
     /// # Panics
     ///
     /// Panics if the request has already completed.
-    ///
-    /// # Example
-    ///
-    /// See [`Register`].
     pub fn wait(self) -> Registered<K, V> {
         let Self { provider, acquire, value } = self;
         let lease = acquire?.wait()?;
@@ -389,10 +373,6 @@ impl<K: Key, V: Send + Sync + 'static> Registration<K, V> {
     /// # Errors
     ///
     /// [`Lost`]: the lease has ended.
-    ///
-    /// # Example
-    ///
-    /// See [`Registry::on`](super::Registry::on).
     #[must_use = "the value is sent in any case; this only waits for it"]
     pub fn published(&self) -> Reply<Result<(), Lost>> {
         match &self.directory.mirror {
@@ -410,10 +390,6 @@ impl<K: Key, V: Send + Sync + 'static> Registration<K, V> {
     /// # Cancel safety
     ///
     /// If the future is dropped, the work is dropped.
-    ///
-    /// # Example
-    ///
-    /// See [`Candidate::campaign`](crate::leadership::Candidate::campaign).
     pub async fn run<T>(&mut self, work: impl AsyncFnOnce(&mut Self) -> T) -> Result<T, Lost> {
         let ended = self.lease.ended();
         ended.unless_over(pin!(work(self))).await
@@ -424,10 +400,6 @@ impl<K: Key, V: Send + Sync + 'static> Registration<K, V> {
     /// # Errors
     ///
     /// [`Lost`] if the lease had already ended. Another owner may have registered a value since.
-    ///
-    /// # Example
-    ///
-    /// See [`Lease::release`].
     pub fn release(self) -> Result<(), Lost> {
         self.lease.release()
     }

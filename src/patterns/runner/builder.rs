@@ -117,10 +117,6 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
     ///
     /// Returns [`RunError::Invalid`] if the concurrency is zero, the backoff range is empty, or the term is zero or too
     /// long.
-    ///
-    /// # Example
-    ///
-    /// See the [module documentation](super).
     pub fn spawn_tasks<F, E, J>(
         self,
         spawn: impl Fn(Task) -> J + Send + Sync + 'static,
@@ -154,10 +150,6 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
     /// long, the thread name contains NUL, or the queue follows tokio's paused clock. Returns [`RunError::Failed`] if
     /// the supervising thread cannot be started. If a worker cannot, the runner logs that,
     /// [reports](Self::on_failure) it and retries.
-    ///
-    /// # Example
-    ///
-    /// See [`Runner`].
     pub fn spawn_threads<E: Display>(
         self,
         handler: impl Fn(Job<T, K>) -> Result<(), E> + Send + Sync + 'static,

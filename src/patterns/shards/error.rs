@@ -6,11 +6,7 @@ use core::fmt;
 use crate::grantor::OpenError;
 use crate::sync::std_arc::Arc;
 
-/// Why a member of a group that spans processes receives no shards.
-///
-/// # Example
-///
-/// See [`Shards::on`](super::Shards::on).
+/// Why a member of a [group that spans processes](super::Shards::on) receives no shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MemberError {

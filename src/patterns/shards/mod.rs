@@ -83,10 +83,6 @@ impl Shards {
     /// # Panics
     ///
     /// If `count` is zero or more than 2^20.
-    ///
-    /// # Example
-    ///
-    /// See [`Shards`].
     #[must_use]
     #[inline]
     pub fn new(count: u64) -> Self {
@@ -174,10 +170,6 @@ impl Shards {
     /// # Panics
     ///
     /// If this changes the plan after a [member](Self::member) was created.
-    ///
-    /// # Example
-    ///
-    /// See [`on`](Self::on). It works the same after [`new`](Self::new).
     #[must_use]
     #[inline]
     pub fn even(self) -> Self {
@@ -189,10 +181,6 @@ impl Shards {
     /// first [receives](Member::recv).
     ///
     /// The name identifies the member in [`owner`](Self::owner).
-    ///
-    /// # Example
-    ///
-    /// See [`Member`].
     #[must_use]
     pub fn member(&self, name: impl Into<Arc<str>>, term: Duration) -> Member {
         self.group.fix_plan();
@@ -248,10 +236,6 @@ impl Shards {
     /// Returns the name of the member that holds a shard's lease. The result may be stale by the time you read it.
     ///
     /// The name is `None` if the shard is not held or does not exist.
-    ///
-    /// # Example
-    ///
-    /// See [`Shards`].
     #[inline]
     pub fn owner(&self, shard: u64) -> Reply<Result<Option<Arc<str>>, Unreachable>> {
         // Above the shards are the keys of members.
@@ -260,14 +244,6 @@ impl Shards {
     }
 
     /// Returns the number of shards.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::shards::Shards;
-    ///
-    /// assert_eq!(Shards::new(64).count(), 64);
-    /// ```
     #[must_use]
     pub fn count(&self) -> u64 {
         self.group.shards as u64

@@ -77,10 +77,6 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
     /// shared thread starts sweeping a table at its first subscription or first request through
     /// [`Leases`](crate::Leases). Until then, leases still expire, but the metrics count them only once their keys
     /// are used again, and idle resources are evicted only to make room.
-    ///
-    /// # Example
-    ///
-    /// See [`Sweeper`].
     pub fn sweeper(mut self, sweeper: Sweeper) -> Self {
         self.expiry.sweeper = Some(sweeper);
         self

@@ -15,10 +15,6 @@ use crate::table::waiting::queues::Ticket;
 use crate::table::waiting::waiters::Request;
 
 /// A queued request for a resource. Returned by [`LeaseTable::waiters`](crate::table::LeaseTable::waiters).
-///
-/// # Example
-///
-/// See [`LeaseTable::waiters`](crate::table::LeaseTable::waiters).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -33,10 +29,6 @@ pub struct Waiter {
 
 /// A resource that requests wait for, with its holder and the waiters. Returned by
 /// [`LeaseTable::waiting`](crate::table::LeaseTable::waiting).
-///
-/// # Example
-///
-/// See [`LeaseTable::waiting`](crate::table::LeaseTable::waiting).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]

@@ -77,43 +77,18 @@ impl Causes {
     }
 
     /// Returns the set of one cause.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::{Causes, EndCause};
-    ///
-    /// assert!(Causes::of(EndCause::Expired).contains(EndCause::Expired));
-    /// ```
     #[must_use]
     pub const fn of(cause: EndCause) -> Self {
         Self(Self::bit(cause))
     }
 
     /// Returns the set without one of its causes.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::{Causes, EndCause};
-    ///
-    /// let causes = Causes::ALL.without(EndCause::Released);
-    /// assert!(!causes.contains(EndCause::Released) && causes.contains(EndCause::Expired));
-    /// ```
     #[must_use]
     pub const fn without(self, cause: EndCause) -> Self {
         Self(self.0 & !Self::bit(cause))
     }
 
     /// Returns whether a cause is in the set.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::{Causes, EndCause};
-    ///
-    /// assert!(!Causes::of(EndCause::Expired).contains(EndCause::Released));
-    /// ```
     #[inline]
     #[must_use]
     pub const fn contains(self, cause: EndCause) -> bool {

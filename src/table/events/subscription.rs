@@ -122,10 +122,6 @@ impl<K> Subscription<K> {
     ///
     /// - [`RecvTimeoutError::Timeout`] if no lease ended in that time.
     /// - [`RecvTimeoutError::Closed`] if the stream is closed and empty.
-    ///
-    /// # Example
-    ///
-    /// See [`RecvTimeoutError`].
     pub fn recv_timeout(&mut self, timeout: Duration) -> Result<EndEvent<K>, RecvTimeoutError> {
         receive::recv_timeout(self.recv_async(), timeout)
     }
@@ -137,23 +133,6 @@ impl<K> Subscription<K> {
     /// # Cancel safety
     ///
     /// This is cancel safe: dropping the future loses no event.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::{HolderId, LeaseTable};
-    /// use std::time::Duration;
-    ///
-    /// # let runtime = tokio::runtime::Builder::new_current_thread().build()?;
-    /// # runtime.block_on(async {
-    /// let table: LeaseTable<u64> = LeaseTable::new();
-    /// let mut ends = table.subscribe(10)?;
-    /// drop(table.try_acquire(&1, HolderId::mint(), Duration::from_secs(5))?);
-    /// assert_eq!(ends.recv_async().await.unwrap().key, 1);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// # })?;
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
     pub async fn recv_async(&mut self) -> Option<EndEvent<K>> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
@@ -161,16 +140,6 @@ impl<K> Subscription<K> {
     /// Returns the next buffered event, without waiting for a lease to end.
     ///
     /// If another thread is in the middle of storing that event, this spins until it has finished.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::LeaseTable;
-    ///
-    /// let table: LeaseTable<u64> = LeaseTable::new();
-    /// assert!(table.subscribe(10)?.try_recv().is_none());
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
     pub fn try_recv(&mut self) -> Option<EndEvent<K>> {
         self.mailbox.queue.pop()
     }

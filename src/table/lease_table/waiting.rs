@@ -42,15 +42,6 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     }
 
     /// Returns every resource that has waiters. Each entry is consistent, but the list is not an atomic snapshot.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::LeaseTable;
-    ///
-    /// let table: LeaseTable<u64> = LeaseTable::new();
-    /// assert!(table.waiting().is_empty());
-    /// ```
     #[must_use]
     pub fn waiting(&self) -> Vec<Waiting<K>> {
         self.engine().waiting()
@@ -86,15 +77,6 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     }
 
     /// Returns whether the table was [closed](Self::close).
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::LeaseTable;
-    ///
-    /// let table: LeaseTable<u64> = LeaseTable::new();
-    /// assert!(!table.is_closed());
-    /// ```
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.engine().is_closed()

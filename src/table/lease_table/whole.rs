@@ -41,40 +41,12 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     ///
     /// This scans every slot of the table. A lease that begins or ends meanwhile may be missed.
     /// If a page splits or merges meanwhile, the scan may hash that page's keys, so that it counts none twice.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::{HolderId, LeaseTable};
-    /// use std::time::Duration;
-    ///
-    /// let table: LeaseTable<u64> = LeaseTable::new();
-    /// let lease = table.try_acquire(&1, HolderId::mint(), Duration::from_secs(5))?;
-    /// assert_eq!(table.len(), 1);
-    /// drop(lease);
-    /// assert_eq!(table.len(), 0);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
     #[must_use]
     pub fn len(&self) -> usize {
         self.engine.count(Word::is_valid)
     }
 
     /// Returns whether no lease is valid. This scans the table up to the first one that is.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::{HolderId, LeaseTable};
-    /// use std::time::Duration;
-    ///
-    /// let table: LeaseTable<u64> = LeaseTable::new();
-    /// let lease = table.try_acquire(&1, HolderId::mint(), Duration::from_secs(5))?;
-    /// assert!(!table.is_empty());
-    /// drop(lease);
-    /// assert!(table.is_empty());
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
     #[must_use]
     pub fn is_empty(&self) -> bool {
         !self.engine.has_valid_lease()
@@ -103,14 +75,6 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     ///
     /// Memory that the keys own does not count, nor does what [`shrink_to_fit`](Self::shrink_to_fit) has given back. The
     /// call scans no slots, so it suits a gauge.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::LeaseTable;
-    ///
-    /// assert!(LeaseTable::<u64>::new().memory_bytes() > 0);
-    /// ```
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         self.engine.shrinker().memory_bytes()
@@ -182,32 +146,12 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     }
 
     /// Returns the id of the table. Each of its [`Grant`](crate::table::Grant)s has this id.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::table::LeaseTable;
-    ///
-    /// let table: LeaseTable<u64> = LeaseTable::new();
-    /// assert_eq!(table.id(), table.clone().id());
-    /// ```
     #[must_use]
     pub fn id(&self) -> TableId {
         self.engine.id
     }
 
     /// Returns the clock by which the table's leases begin and end.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::clock::Clock;
-    /// use leasehold::table::LeaseTable;
-    /// use std::time::Duration;
-    ///
-    /// let table: LeaseTable<u64> = LeaseTable::new();
-    /// assert!(table.clock().rate().duration_floor(1) < Duration::from_millis(1));
-    /// ```
     #[must_use]
     pub fn clock(&self) -> &C {
         &self.engine.clock
@@ -231,10 +175,6 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     ///
     /// [`Sweeping`] if another thread is sweeping the table, or if the listener calls this. A concurrent
     /// [`shrink_to_fit`](Self::shrink_to_fit) counts as a sweep while it trims the schedule.
-    ///
-    /// # Example
-    ///
-    /// See [`Swept`].
     pub fn sweep(&self, budget: usize) -> Result<Swept, Sweeping> {
         let swept = self.engine.sweep_for_user(budget);
         self.engine.time.offloaded.wait();
@@ -258,10 +198,6 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// # Panics
     ///
     /// If the buffer would exceed `isize::MAX` bytes, as with a capacity of `usize::MAX`.
-    ///
-    /// # Example
-    ///
-    /// See [`Subscription`].
     pub fn subscribe(&self, capacity: usize) -> Result<Subscription<K>, SubscribeError>
     where
         S: Send + Sync + 'static,

@@ -110,14 +110,6 @@ pub struct Due<T> {
 
 impl<T: Copy> Wheel<T> {
     /// Makes an empty wheel, which has been advanced to a tick.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// # use leasehold::wheel::Wheel;
-    /// let wheel = Wheel::<u32>::starting_at(100);
-    /// assert_eq!((wheel.now(), wheel.len()), (100, 0));
-    /// ```
     #[must_use]
     pub fn starting_at(tick: u64) -> Self {
         let (buckets, chunks, seats) = (Buckets::new(), Chunks::new(), Seats::new());
@@ -304,28 +296,12 @@ impl<T: Copy> Wheel<T> {
     }
 
     /// Returns the number of entries.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// # use leasehold::wheel::Wheel;
-    /// let mut wheel = Wheel::starting_at(0);
-    /// wheel.insert(5, 'a');
-    /// assert_eq!(wheel.len(), 1);
-    /// ```
     #[must_use]
     pub const fn len(&self) -> usize {
         self.seats.taken
     }
 
     /// Returns whether there are no entries.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// # use leasehold::wheel::Wheel;
-    /// assert!(Wheel::<u32>::starting_at(0).is_empty());
-    /// ```
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.len() == 0

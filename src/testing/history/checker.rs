@@ -34,14 +34,6 @@ pub struct Checker {
 
 impl Checker {
     /// Creates a checker that compares ticks exactly, without [slack](Self::slack).
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::testing::history::Checker;
-    ///
-    /// assert!(Checker::new().check::<u64>(&[]).is_ok());
-    /// ```
     pub const fn new() -> Self {
         Self { slack_ticks: 0 }
     }
@@ -50,16 +42,6 @@ impl Checker {
     ///
     /// For a table that counts in coarser ticks than the recorder's clock, two of the table's; for counters that are
     /// read unserialised, one or two ticks more. Nothing else needs slack.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::testing::history::Checker;
-    ///
-    /// // For counters that are read unserialised.
-    /// let checker = Checker::new().slack(2);
-    /// assert!(checker.check::<u64>(&[]).is_ok());
-    /// ```
     pub const fn slack(self, ticks: u64) -> Self {
         Self { slack_ticks: ticks }
     }

@@ -60,17 +60,6 @@ impl<R> Recorder<R> {
     /// Returns a recorder with an empty history.
     ///
     /// `ticks` reads the clock that the table goes by; it must not run backwards in any thread.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::testing::history::Recorder;
-    /// use leasehold::clock::{Clock, ManualClock};
-    ///
-    /// let clock = ManualClock::new();
-    /// let recorder = Recorder::<u64>::new(move || clock.now());
-    /// assert!(recorder.take().is_empty());
-    /// ```
     #[must_use]
     pub fn new(ticks: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
         let filed = Mutex::new(Filed { open: 0, logs: Vec::new() });
@@ -175,15 +164,6 @@ pub struct Log<R = u64> {
 
 impl<R> Log<R> {
     /// Reserves room for `events` more events, so that the log does not reallocate during a race.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::testing::history::Recorder;
-    ///
-    /// let mut log = Recorder::<u64>::new(|| 0).log();
-    /// log.reserve(100_000);
-    /// ```
     pub fn reserve(&mut self, events: usize) {
         self.events.reserve(events);
     }
@@ -237,16 +217,6 @@ impl<R> Log<R> {
     }
 
     /// Adds the log to the recorder's history, as its drop does.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::testing::history::Recorder;
-    ///
-    /// let recorder = Recorder::<u64>::new(|| 0);
-    /// recorder.log().finish();
-    /// assert!(recorder.take().is_empty());
-    /// ```
     pub fn finish(self) {}
 }
 

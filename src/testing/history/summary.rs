@@ -49,14 +49,6 @@ pub struct Summary {
 
 impl Summary {
     /// Returns the number of events of all kinds.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::testing::history::Summary;
-    ///
-    /// assert_eq!(Summary::default().events(), 0);
-    /// ```
     #[must_use]
     pub fn events(&self) -> u64 {
         self.by_kind().iter().map(|(count, _)| count).sum()

@@ -478,10 +478,6 @@ impl<K: Key> Store<K> {
     /// # Panics
     ///
     /// Panics if its thread cannot be spawned.
-    ///
-    /// # Example
-    ///
-    /// See [`Store`].
     #[must_use]
     pub fn new() -> Self {
         let shared = Arc::new_cyclic(|own: &Weak<Shared<K>>| {
@@ -492,20 +488,12 @@ impl<K: Key> Store<K> {
     }
 
     /// Creates a store that uses a manual clock. Call [`run`](Self::run) after advancing it.
-    ///
-    /// # Example
-    ///
-    /// See [`Conformance`](super::conformance::Conformance).
     #[must_use]
     pub fn by_hand(clock: ManualClock) -> Self {
         Self { shared: Arc::new(Self::shared(Arc::new(clock), None, None)) }
     }
 
     /// Creates a store that deliberately breaks a rule, to check that a test detects it.
-    ///
-    /// # Example
-    ///
-    /// See [`Conformance`](super::conformance::Conformance).
     #[must_use]
     pub fn breaking(rule: Rule, clock: ManualClock) -> Self {
         Self { shared: Arc::new(Self::shared(Arc::new(clock), None, Some(rule))) }
@@ -518,10 +506,6 @@ impl<K: Key> Store<K> {
     }
 
     /// Returns a connection for one process.
-    ///
-    /// # Example
-    ///
-    /// See [`Store`].
     #[must_use]
     pub fn connect(&self, timing: Timing) -> Connection<K> {
         Connection { store: self.shared.clone(), timing, is_extended: false }
@@ -556,17 +540,6 @@ pub struct Connection<K: Key = String> {
 impl<K: Key> Connection<K> {
     /// Turns on what PostgreSQL offers beyond the basic rules: [pools](crate::grantor#pools), and
     /// [renewals during a grace](Renew::draining). Connections with and without them can share a store.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::grantor::{Grantor, Timing};
-    /// use leasehold::testing::store::Store;
-    ///
-    /// let timing = Timing::new(std::time::Duration::from_secs(10))?;
-    /// assert!(Store::<String>::new().connect(timing).extended().pools());
-    /// # Ok::<(), leasehold::grantor::TimingError>(())
-    /// ```
     #[must_use]
     pub fn extended(self) -> Self {
         Self { is_extended: true, ..self }
