@@ -17,13 +17,16 @@ use std::time::Duration;
 
 use leasehold::pool::{Pool, PoolError, Work};
 use leasehold::{Cause, Holder, Lease, LeasedMap, Leases};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// The term of the actors and of the pool. It is short so that the example ends soon.
 const TERM: Duration = Duration::from_secs(1);
+
+/// How many requests the actors may have in flight together.
+const SOCKETS: usize = 8;
 
 /// The only message: a request to fetch a page and count its words.
 struct Visit {
@@ -36,6 +39,7 @@ struct Crawler {
     term: Duration,
     holder: Holder,                  // leases.holder("crawler", term)
     pool: Pool,                      // Pool::new(threads, term)?
+    sockets: Semaphore,              // Semaphore::new(SOCKETS)
     words: LeasedMap<String, usize>, // LeasedMap::new(&leases)
     supervisors: watch::Sender<()>,  // watch::Sender::new(())
     senders: Mutex<HashMap<String, mpsc::Sender<Visit>>>,
@@ -44,15 +48,23 @@ struct Crawler {
 /// Outlives its actor, so that a restart keeps the unread messages.
 type Inbox = Arc<Mutex<mpsc::Receiver<Visit>>>;
 
-async fn actor(crawler: Arc<Crawler>, mut lease: Lease, inbox: Inbox) -> Result<(), Error> {
+async fn actor(
+    crawler: Arc<Crawler>,
+    mut lease: Lease,
+    inbox: Inbox,
+    started: oneshot::Sender<()>,
+) -> Result<(), Error> {
     lease.renew()?; // Keep this first: it replaces the supervisor's limit by one term.
     let host = lease.key().clone();
-    lease.run(async |_| connect(&host).await).await??;
+    let socket = lease.renew_until(crawler.sockets.acquire()).await??;
+    lease.run(async |_| connect(socket, &host).await).await??;
+    _ = started.send(());
 
     // Lock only during a poll, or a stalled actor would lock its successor out.
     let next = || poll_fn(|cx| inbox.lock().unwrap().poll_recv(cx));
     while let Some(visit) = lease.renew_until(next()).await? {
-        let body = lease.run(async |_| fetch(visit.page).await).await?;
+        let socket = lease.renew_until(crawler.sockets.acquire()).await??;
+        let body = lease.run(async |_| fetch(socket, visit.page).await).await?;
 
         let parsing = crawler.pool.run_keyed(&host, move |work| parse(body, work));
         let parsed = lease.renew_until(parsing).await?;
@@ -66,13 +78,20 @@ async fn actor(crawler: Arc<Crawler>, mut lease: Lease, inbox: Inbox) -> Result<
 }
 
 const PAUSE: Duration = Duration::from_millis(100);
+const MAX_STARTS: u32 = 10;
 
 async fn supervise(crawler: Arc<Crawler>, host: &str, inbox: &Inbox) -> Result<(), Error> {
-    loop {
+    let mut failed_starts = 0;
+    while failed_starts < MAX_STARTS {
         let mut lease = crawler.holder.acquire(host).await?; // Fails after `close`.
+        if failed_starts > 0 {
+            // Back off under the lease, so that `revoke_all` interrupts the wait.
+            _ = lease.renew_until(sleep(PAUSE * 2_u32.pow(failed_starts))).await;
+        }
         _ = lease.renew_for(crawler.term * 4); // The limit for the actor to start and renew.
         let ended = lease.ended();
-        let mut task = tokio::spawn(actor(crawler.clone(), lease, inbox.clone()));
+        let (started, mut has_started) = oneshot::channel();
+        let mut task = tokio::spawn(actor(crawler.clone(), lease, inbox.clone(), started));
         ended.await; // The actor has returned, panicked or hung.
         match timeout(PAUSE, &mut task).await {
             Ok(Ok(Ok(()))) => return Ok(()),
@@ -81,14 +100,17 @@ async fn supervise(crawler: Arc<Crawler>, host: &str, inbox: &Inbox) -> Result<(
             Err(_) => eprintln!("{host} failed: it outlived its lease"),
         }
         task.abort();
+        failed_starts = if has_started.try_recv().is_ok() { 0 } else { failed_starts + 1 };
         sleep(PAUSE).await;
     }
+    Err("the actor cannot start".into())
 }
 
 fn add_host(crawler: Arc<Crawler>, host: String) {
     let (sender, receiver) = mpsc::channel(16);
     let inbox = Arc::new(Mutex::new(receiver));
-    if crawler.senders.lock().unwrap().insert(host.clone(), sender).is_some() {
+    let old = crawler.senders.lock().unwrap().insert(host.clone(), sender);
+    if old.is_some_and(|old| !old.is_closed()) {
         eprintln!("{host} was added again, and waits for its old actor");
     }
     let running = crawler.supervisors.subscribe();
@@ -117,6 +139,7 @@ impl Crawler {
         let crawler = Arc::new(Self {
             holder: leases.holder("crawler", term),
             pool,
+            sockets: Semaphore::new(SOCKETS),
             words: LeasedMap::new(&leases),
             supervisors: watch::Sender::new(()),
             senders: Mutex::default(),
@@ -155,11 +178,14 @@ enum Page {
     Huge,
 }
 
-async fn connect(host: &str) -> Result<(), Error> {
+async fn connect(_socket: SemaphorePermit<'_>, host: &str) -> Result<(), Error> {
+    if host.ends_with(".slow") {
+        sleep(TERM / 2).await;
+    }
     if host.ends_with(".invalid") { Err("no such host".into()) } else { Ok(()) }
 }
 
-async fn fetch(page: Page) -> Page {
+async fn fetch(_socket: SemaphorePermit<'_>, page: Page) -> Page {
     match page {
         Page::FetchTakes(time) => sleep(time).await,
         Page::FetchHangs => pending().await,

@@ -87,18 +87,59 @@ async fn a_shutdown_before_the_supervisor_runs_leaves_no_caller_waiting() -> Res
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_actor_that_fails_at_its_start_is_logged_and_restarted_after_a_pause()
--> Result<(), Error> {
+async fn a_failing_start_is_retried_with_backoff_and_then_given_up() -> Result<(), Error> {
     let crawler = start_on_tokio()?;
     let mut ends = crawler.leases.ends();
-    let start = Instant::now();
     add_host(crawler.clone(), "c.invalid".to_owned());
-    for restarts in 0..10 {
-        timeout(TERM, ends.recv_async()).await?;
-        assert_eq!(start.elapsed(), PAUSE * restarts);
+    timeout(TERM, ends.recv_async()).await?;
+    for failed_starts in 1..MAX_STARTS {
+        let failed = Instant::now();
+        timeout(TERM * 2, ends.recv_async()).await?;
+        assert_eq!(failed.elapsed(), PAUSE + PAUSE * 2_u32.pow(failed_starts));
     }
-    sleep(PAUSE / 2).await;
+    assert_eq!(timeout(TERM, crawler.visit("c.invalid", Page::Plain)).await?, None);
     assert_eq!(logged("c.invalid failed: no such host"), 10);
+    assert_eq!(logged("c.invalid stopped with 1 unread: Err"), 1);
+
+    add_host(crawler, "c.invalid".to_owned());
+    assert_eq!(logged("c.invalid was added again"), 0);
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_messages_are_not_repeated_and_do_not_count_as_failed_starts() -> Result<(), Error> {
+    let crawler = start_on_tokio()?;
+    for _ in 0..20 {
+        assert_eq!(crawler.visit("a", Page::FetchPanics).await, None);
+    }
+    assert_eq!(crawler.visit("a", Page::Plain).await, Some(Ok(100)));
+    assert_eq!(logged("a failed"), 20);
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_interrupts_the_backoff() -> Result<(), Error> {
+    let crawler = start_on_tokio()?;
+    add_host(crawler.clone(), "c.invalid".to_owned());
+    sleep(TERM).await;
+    shut_down(&crawler, PAUSE).await?;
+    assert_eq!(logged("c.invalid stopped with 0 unread: Err(Closed)"), 1);
+    Ok(())
+}
+
+/// The last actor waits two terms for a socket to start, and longer still for one to fetch.
+#[tokio::test(start_paused = true)]
+async fn actors_that_queue_for_a_socket_keep_their_leases() -> Result<(), Error> {
+    let crawler = start_on_tokio()?;
+    let mut ends = crawler.leases.ends();
+    let hosts = Vec::from_iter((0..1_000).map(|number| format!("{number}.slow")));
+    for host in &hosts {
+        add_host(crawler.clone(), host.clone());
+    }
+    let visits = hosts.iter().map(|host| crawler.visit(host, Page::FetchTakes(TERM / 30)));
+    let replies = timeout(TERM * 100, join_all(visits)).await?;
+    assert!(replies.iter().all(|reply| *reply == Some(Ok(100))));
+    assert!(ends.try_recv().is_none());
     Ok(())
 }
 
