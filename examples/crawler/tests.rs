@@ -33,10 +33,13 @@ fn start_on_tokio() -> Result<Arc<Crawler>, Error> {
 
 #[tokio::test(start_paused = true)]
 async fn a_hung_parser_costs_no_lease() -> Result<(), Error> {
+    // The pool takes its clock from a separate `Leases`.
     let pool = Pool::builder(1, TERM).clock_of(&Leases::on_tokio()).build()?;
     let crawler = Crawler::start(Leases::on_tokio(), pool, TERM);
     let mut ends = crawler.leases.ends();
 
+    // While the pool has work, the paused clock does not advance by itself. So wait until the closure runs, and then
+    // advance in steps.
     let clock = async {
         while crawler.pool.stats().running == 0 {
             yield_now().await;

@@ -43,9 +43,8 @@ fn misquoted(page: &str, program: &str) -> Vec<String> {
 fn the_page_on_actors_quotes_its_examples() {
     let page = include_str!("../../docs/actors.md");
     let crawler = include_str!("../../examples/crawler.rs");
-    let tests = include_str!("../../examples/crawler/tests.rs");
     let rooms = include_str!("../../examples/rooms.rs");
-    assert_none(misquoted(page, &[crawler, tests, rooms].concat()));
+    assert_none(misquoted(page, &[crawler, rooms].concat()));
     assert!(!misquoted(page, include_str!("../../examples/actors.rs")).is_empty());
 }
 
