@@ -1,7 +1,31 @@
-//! Threads own partitions in a `LeaseTable`, and a supervisor reassigns those of a worker that fails. `docs/table.md` quotes it.
+//! Threads own partitions in a `LeaseTable`, and a supervisor reassigns those of a worker that fails.
 //!
 //! One worker panics. Another hangs, and resumes after it was replaced. Each record must still be stored exactly once.
 //! `cargo test --example table` runs the supervisor beside other users of the table, and with workers that start slowly or fail to.
+//!
+//! # Pausing a partition
+//!
+//! Other code can share the table. To pause a partition, hold its lease yourself:
+//!
+//! 1. Revoke the lease with `Revoke::Now`, ignoring `NotHeld`, and acquire the key. If that returns `Held`, the supervisor
+//!    has reassigned it first, so repeat this step.
+//! 2. Call `write` with your token, to fence off the old worker.
+//! 3. Renew your lease for as long as the pause should last. When it ends, the supervisor assigns the partition again.
+//!
+//! # Retiring a partition
+//!
+//! Set a flag for it in `Shared`. At each poll, let the supervisor revoke flagged partitions, and not assign them. The
+//! worker that loses the lease is replaced at most once. It can still finish the write in progress.
+//!
+//! # Shutting down
+//!
+//! 1. Set `stop`, or call `table.close()`, which also rejects new leases. The supervisor returns and drops its senders, so
+//!    each worker finishes its round and releases its leases.
+//! 2. Wait until `table.is_empty()`, which a hung worker delays until its leases expire. If other code holds leases, wait
+//!    only for those of the workers. Do not join the workers or run them in `thread::scope`, as a hung one never returns.
+//! 3. Fence off a hung worker, which has no successor now: call `write` on each log with the token
+//!    `Token::new(u64::MAX).unwrap()`. The log then rejects every lease. To keep it writable, leave the table open, acquire
+//!    the partition, and use that token instead.
 
 #[cfg(test)]
 #[path = "table/tests.rs"]
@@ -21,13 +45,19 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 
 const WORKERS: usize = 4;
 const PARTITIONS: usize = 8;
+/// Must cover a whole round over a worker's partitions, plus your longest pause.
 const TERM: Duration = Duration::from_millis(500);
-const FIRST_TERM: Duration = Duration::from_secs(2); // Covers a worker's startup and every `open`.
+/// Must also cover a worker's startup, and the opening of all its partitions, including those that it gets later.
+const FIRST_TERM: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(10);
 
 struct Shared {
     table: LeaseTable<usize>,
-    logs: Vec<Fenced<Vec<String>>>, // One for each partition.
+    /// One for each partition, as tokens of different keys are not comparable.
+    ///
+    /// A log returns `StaleToken` only once a successor has called `write`. Until then, an expired lease can still write.
+    /// `read` takes no token and fences nobody off, so it is for observers.
+    logs: Vec<Fenced<Vec<String>>>,
     stop: AtomicBool,
 }
 
@@ -38,6 +68,10 @@ impl Shared {
     }
 }
 
+/// Receives leases from the supervisor, and appends records to the logs of their partitions.
+///
+/// The work itself renews, as a heartbeat thread would keep the leases of a hung worker. So renew idle partitions too, and
+/// give every wait a timeout.
 fn work(shared: &Shared, inbox: &Receiver<(usize, Grant)>) -> Result<(), Error> {
     start_up(shared); // Your setup, such as opening a connection.
     let mut owned = Vec::new(); // A return or a panic drops the guards, which releases the leases.
@@ -53,12 +87,19 @@ fn work(shared: &Shared, inbox: &Receiver<(usize, Grant)>) -> Result<(), Error> 
             Err(TryRecvError::Empty) => thread::sleep(POLL),
         }
         for (partition, lease) in &owned {
-            // The heartbeat. Unlike `renew`, it also shortens the first term.
+            // The heartbeat. Unlike `renew`, it also shortens the first term, or an early hang would be detected late.
+            // Do not shorten it when the grant arrives: nothing renews a lease while the worker opens other partitions.
             shared.table.set_term(partition, lease.token(), TERM)?;
             let log = &shared.logs[*partition];
             // Read with `write`, so that the previous owner is fenced off before the read.
             let offset = log.write(lease.token(), |log| log.len())?;
             let record = fetch(*partition, offset); // Your work, which may hang or panic.
+
+            // A successor repeats the step in progress. So store a result and its offset in one `write`, and fence or
+            // deduplicate other side effects.
+            //
+            // Do no work in the closure. It holds a lock, so a hang there blocks every successor, and a panic leaves the
+            // value half changed.
             log.write(lease.token(), |log| log.push(record))?;
         }
     }
@@ -95,6 +136,14 @@ impl Worker {
     }
 }
 
+/// Polls the table, and assigns each partition that nobody holds.
+///
+/// If that partition's worker has lost any lease, this first releases that worker's other leases and replaces it. A hang
+/// stops all renewals of a worker, so the partition that expires need not be the one that hung. A worker that fails during
+/// its startup is replaced when its first term ends.
+///
+/// Limit the restarts if the startup can hang every time, or a record can always fail. Such a record also stalls the
+/// worker's other partitions, and each hang leaks a thread.
 fn supervise(shared: &Arc<Shared>) -> Result<(), Error> {
     let mut workers = Vec::from_iter((0..WORKERS).map(|_| Worker::spawn(shared.clone())));
     while !shared.stop.load(Relaxed) && !shared.table.is_closed() {

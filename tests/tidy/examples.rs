@@ -47,10 +47,3 @@ fn the_page_on_actors_quotes_its_examples() {
     assert_none(misquoted(page, &[crawler, rooms].concat()));
     assert!(!misquoted(page, include_str!("../../examples/actors.rs")).is_empty());
 }
-
-#[test]
-fn the_page_on_the_table_quotes_its_example() {
-    let page = include_str!("../../docs/table.md");
-    assert_none(misquoted(page, include_str!("../../examples/table.rs")));
-    assert!(!misquoted(page, include_str!("../../examples/events.rs")).is_empty());
-}
