@@ -35,7 +35,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::{self, Receiver, Sender, TryRecvError};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use leasehold::Fenced;
 use leasehold::table::TryAcquireError::{Closed, Full, Held};
@@ -50,6 +50,10 @@ const TERM: Duration = Duration::from_millis(500);
 /// Must also cover a worker's startup, and the opening of all its partitions, including those that it gets later.
 const FIRST_TERM: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(10);
+/// The delay before a worker's first successor gets partitions. It doubles with each restart in a row.
+const BACKOFF: Duration = Duration::from_millis(100);
+/// A worker that has lasted this long ends a series of restarts.
+const STABLE: Duration = Duration::from_secs(60);
 
 struct Shared {
     table: LeaseTable<usize>,
@@ -59,12 +63,14 @@ struct Shared {
     /// `read` takes no token and fences nobody off, so it is for observers.
     logs: Vec<Fenced<Vec<String>>>,
     stop: AtomicBool,
+    /// How often in a row a worker is replaced, before the supervisor gives up.
+    max_restarts: u32,
 }
 
 impl Shared {
     fn new(partitions: usize) -> Self {
         let logs = (0..partitions).map(|_| Fenced::new(Vec::new())).collect();
-        Self { table: LeaseTable::new(), logs, stop: AtomicBool::new(false) }
+        Self { table: LeaseTable::new(), logs, stop: AtomicBool::new(false), max_restarts: 10 }
     }
 }
 
@@ -72,6 +78,9 @@ impl Shared {
 ///
 /// The work itself renews, as a heartbeat thread would keep the leases of a hung worker. So renew idle partitions too, and
 /// give every wait a timeout.
+///
+/// Take a pooled connection in `start_up`, and keep it. In a round, the wait for one would use up the term of every
+/// partition. If a round must wait in a queue, first renew all its leases for long enough.
 fn work(shared: &Shared, inbox: &Receiver<(usize, Grant)>) -> Result<(), Error> {
     start_up(shared); // Your setup, such as opening a connection.
     let mut owned = Vec::new(); // A return or a panic drops the guards, which releases the leases.
@@ -109,6 +118,10 @@ struct Worker {
     id: HolderId,
     sender: Sender<(usize, Grant)>,
     grants: Vec<Grant>,
+    /// How many of its predecessors have failed in a row.
+    restarts: u32,
+    /// The end of its backoff.
+    ready_at: Instant,
 }
 
 impl Worker {
@@ -121,7 +134,22 @@ impl Worker {
                 eprintln!("worker {id} stopped: {error}");
             }
         });
-        Self { id, sender, grants: Vec::new() }
+        Self { id, sender, grants: Vec::new(), restarts: 0, ready_at: Instant::now() }
+    }
+
+    /// Releases this worker's leases, and starts its successor. Fails after too many restarts in a row.
+    fn replace(&mut self, shared: &Arc<Shared>, now: Instant) -> Result<(), Error> {
+        for grant in &self.grants {
+            _ = shared.table.release(*grant); // Never ends another holder's lease.
+        }
+        let restarts = if now < self.ready_at + STABLE { self.restarts } else { 0 };
+        if restarts == shared.max_restarts {
+            return Err(format!("a worker still fails after {restarts} restarts").into());
+        }
+        *self = Self::spawn(shared.clone());
+        self.restarts = restarts + 1;
+        self.ready_at = now + BACKOFF * 2_u32.pow(restarts);
+        Ok(())
     }
 
     fn assign(&mut self, shared: &Shared, partition: usize) -> Result<(), Error> {
@@ -142,8 +170,9 @@ impl Worker {
 /// stops all renewals of a worker, so the partition that expires need not be the one that hung. A worker that fails during
 /// its startup is replaced when its first term ends.
 ///
-/// Limit the restarts if the startup can hang every time, or a record can always fail. Such a record also stalls the
-/// worker's other partitions, and each hang leaks a thread.
+/// The restarts are limited, as the startup can hang every time, or a record can always fail. Such a record also stalls the
+/// worker's other partitions, and each hang leaks a thread. At the limit, this returns an error, which stops all workers.
+/// A revocation counts as a restart too.
 fn supervise(shared: &Arc<Shared>) -> Result<(), Error> {
     let mut workers = Vec::from_iter((0..WORKERS).map(|_| Worker::spawn(shared.clone())));
     while !shared.stop.load(Relaxed) && !shared.table.is_closed() {
@@ -151,12 +180,11 @@ fn supervise(shared: &Arc<Shared>) -> Result<(), Error> {
             let worker = &mut workers[partition % WORKERS];
             if worker.grants.iter().any(|grant| shared.table.check(*grant).is_err()) {
                 eprintln!("replacing worker {}, which has lost a lease", worker.id);
-                for grant in &worker.grants {
-                    _ = shared.table.release(*grant); // Never ends another holder's lease.
-                }
-                *worker = Worker::spawn(shared.clone());
+                worker.replace(shared, Instant::now())?;
             }
-            worker.assign(shared, partition)?;
+            if Instant::now() >= worker.ready_at {
+                worker.assign(shared, partition)?;
+            }
         }
         thread::sleep(POLL);
     }
@@ -195,7 +223,7 @@ fn fetch(partition: usize, offset: usize) -> String {
 }
 
 fn wait_until(what: &str, is_done: impl Fn() -> bool) {
-    let start = std::time::Instant::now();
+    let start = Instant::now();
     while !is_done() {
         assert!(start.elapsed() < TERM * 120, "timed out waiting until {what}");
         thread::sleep(POLL);

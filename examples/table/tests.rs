@@ -3,7 +3,6 @@
 
 use std::sync::{Mutex, OnceLock};
 use std::thread::JoinHandle;
-use std::time::Instant;
 
 use leasehold::Token;
 use leasehold::table::{Revoke, TableId};
@@ -27,7 +26,13 @@ pub(super) fn start_up(shared: &Shared) {
 /// The table whose partitions are slow to open.
 static SLOW_TO_OPEN: OnceLock<TableId> = OnceLock::new();
 
+/// The table whose partitions cannot be opened.
+static FAILS_TO_OPEN: OnceLock<TableId> = OnceLock::new();
+
 pub(super) fn open(shared: &Shared) {
+    if FAILS_TO_OPEN.get() == Some(&shared.table.id()) {
+        std::panic::resume_unwind(Box::new("a panic that prints nothing"));
+    }
     if SLOW_TO_OPEN.get() == Some(&shared.table.id()) {
         thread::sleep(Duration::from_millis(300));
     }
@@ -216,6 +221,32 @@ fn a_failed_startup_is_retried_but_not_at_once() {
     // Load can only make this later.
     assert!(begun.elapsed() > FIRST_TERM / 2, "the restart came at once");
     service.stop();
+}
+
+#[test]
+fn the_supervisor_backs_off_and_gives_up_on_a_partition_that_always_fails() {
+    let shared = Arc::new(Shared { max_restarts: 3, ..Shared::new(1) });
+    FAILS_TO_OPEN.set(shared.table.id()).unwrap();
+    let begun = Instant::now();
+    let Service { shared, supervisor } = Service::start(shared);
+    wait_until("all threads have ended", || Arc::strong_count(&shared) == 1);
+
+    let error = supervisor.join().unwrap().unwrap_err();
+    assert_eq!(error.to_string(), "a worker still fails after 3 restarts");
+    assert_eq!(shared.table.stats().grants, 4);
+    // Load can only make this later.
+    assert!(begun.elapsed() >= BACKOFF * (1 + 2 + 4), "the restarts came at once");
+}
+
+#[test]
+fn the_backoff_doubles_until_a_worker_is_stable() {
+    let shared = new_shared();
+    let mut worker = Worker::spawn(shared.clone());
+    for (lasted, factor) in [(POLL, 1), (POLL, 2), (POLL, 4), (STABLE, 1), (POLL, 2)] {
+        let failed_at = worker.ready_at + lasted;
+        worker.replace(&shared, failed_at).unwrap();
+        assert_eq!(worker.ready_at - failed_at, BACKOFF * factor);
+    }
 }
 
 #[test]
