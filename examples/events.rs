@@ -1,11 +1,15 @@
 //! One thread learns how each lease of a pool ends. It gives a job whose worker hangs, or gives up, to another worker.
+//! A job that always fails is abandoned after three attempts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::thread::{self, Scope};
 use std::time::Duration;
 
 use leasehold::{Holder, Leases};
+
+const MAX_ATTEMPTS: u32 = 3;
+const ALWAYS_FAILS: u64 = 4;
 
 struct Pool {
     holder: Holder<u64>,
@@ -17,6 +21,9 @@ impl Pool {
     fn start<'s>(&'s self, scope: &'s Scope<'s, '_>, job: u64, hangs: bool) {
         scope.spawn(move || {
             let mut lease = self.holder.acquire(job).wait().expect("the leases are not closed");
+            if job == ALWAYS_FAILS {
+                return;
+            }
             for step in 0..3 {
                 if hangs && step == 1 {
                     thread::sleep(Duration::from_secs(1));
@@ -38,16 +45,26 @@ fn main() {
     let holder = leases.holder("pool", Duration::from_millis(200));
     let pool = Pool { holder, finished: Mutex::default() };
     thread::scope(|scope| {
-        for job in 1..=3 {
+        let mut attempts = BTreeMap::new(); // Of the jobs that are still running.
+        for job in 1..=4 {
+            attempts.insert(job, 1);
             pool.start(scope, job, job == 2);
         }
-        while pool.finished.lock().unwrap().len() < 3 {
+        while !attempts.is_empty() {
             let end = ends.recv().expect("the leases are not closed");
-            println!("job {}: {}", end.key, end.cause);
+            let job = end.key;
+            println!("job {job}: {}", end.cause);
+            let attempt = attempts.remove(&job).expect("each attempt ends once");
             // A lease that is dropped by a panic or an early return ends like one that is released.
-            if !pool.finished.lock().unwrap().contains(&end.key) {
-                pool.start(scope, end.key, false);
+            if pool.finished.lock().unwrap().contains(&job) {
+                continue;
             }
+            if attempt == MAX_ATTEMPTS {
+                println!("job {job} is abandoned");
+                continue;
+            }
+            attempts.insert(job, attempt + 1);
+            pool.start(scope, job, false);
         }
     });
 }
