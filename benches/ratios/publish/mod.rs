@@ -29,9 +29,7 @@ const BENCHES: Page = Page {
     tables: tables::BENCHES,
     passages: &[passages::RUN, passages::EXCLUSIONS],
 };
-const OPERATIONS: Page =
-    Page { file: "docs/operations.md", tables: &[tables::TURNOVER, bursts::TABLE], passages: &[] };
-pub(crate) const MANUAL: &[Page] = &[README, PERFORMANCE, BENCHES, OPERATIONS];
+pub(crate) const MANUAL: &[Page] = &[README, PERFORMANCE, BENCHES];
 
 /// Returns the names of the cells that a run measures for these pages and the chart.
 pub(crate) fn cells(pages: &[Page]) -> Vec<String> {

@@ -1,7 +1,7 @@
 //! The published tables: the label of each result, and the cell and the field that it comes from.
 
 use super::results::Field;
-use super::{Column, Table};
+use super::{Column, Table, bursts};
 
 pub(super) const PERFORMANCE: &[Table] = &[TABLE_OPERATIONS, OWN_KEYS, TABLE, OBSERVED];
 
@@ -25,8 +25,10 @@ pub(super) const BENCHES: &[Table] = &[
     POOL,
     RUNNER,
     OTHERS,
+    TURNOVER,
     LEASE_MEMORY,
     FOOTPRINT,
+    bursts::TABLE,
 ];
 
 const fn column(heading: &'static str, fills: &'static [&'static str], field: Field) -> Column {
@@ -494,7 +496,7 @@ const FOOTPRINT: Table = Table {
     ],
 };
 
-pub(super) const TURNOVER: Table = Table {
+const TURNOVER: Table = Table {
     name: "turnover",
     heading: "Heap bytes per entry",
     columns: &[
