@@ -109,6 +109,7 @@ const TAIL_PEERS: [(Subject, &str); 2] =
 /// The handwritten tables, by a pattern of their header. Some end with our rate, a peer's, and the ratio of the times.
 const HANDWRITTEN: &[(&str, Option<Words>)] = &[
     ("| Baseline | Definition |*", None),
+    ("| For | Section of *", None),
     // The build time is no run time.
     ("| Build |*", None),
     // These two have no baseline.
@@ -252,7 +253,7 @@ impl Comparison {
         };
         let Some(times) = self.times(results) else { return format!("{subject} is {UNMEASURED}") };
         let [ours, theirs] = times.map(duration);
-        let mut phrase = format!("{subject}{condition}{reader}: {ours} vs {theirs} for {peer}");
+        let mut phrase = format!("{subject}{condition}{reader}: {ours}");
         // A convoy is the price of the default order.
         if let Source::Cell(cell) = &self.source
             && matches("transfers_threads_*_leases/dashmap", cell)
@@ -260,6 +261,7 @@ impl Comparison {
             let relaxed = results.show(&cell.replace("_leases/", "_relaxed/"), Field::Ours);
             phrase += &format!(" ({relaxed} with `relaxed_fifo`)");
         }
+        phrase += &format!(" vs {theirs} for {peer}");
         // A percentile alone hides the stalls beyond it, on either side.
         if let Source::Quotient { ours, theirs, field: Field::P999 } = &self.source {
             let [ours, theirs] = [ours, theirs].map(|cell| results.show(cell, Field::Max));

@@ -1,4 +1,4 @@
-//! Writes results into the README, the manual and `benches/README.md`.
+//! Writes results into the README, `docs/performance.md` and `benches/README.md`.
 //!
 //! A page marks the place of each table or passage with `<!-- ratios: NAME -->` and `<!-- end -->`. What is between them is
 //! replaced, so change its words in [`tables`] or [`passages`]. `--publish --only no_cell` then rewrites the pages without
@@ -21,12 +21,12 @@ pub(crate) const README: Page =
     Page { file: "README.md", tables: &[], passages: &[passages::SUMMARY, bursts::SENTENCE] };
 const PERFORMANCE: Page = Page {
     file: "docs/performance.md",
-    tables: tables::PERFORMANCE,
-    passages: &[passages::RUN, passages::OVERVIEW, passages::FURTHER],
+    tables: &[],
+    passages: &[passages::RUN, passages::OVERVIEW, passages::OBSERVERS],
 };
 const BENCHES: Page = Page {
     file: "benches/README.md",
-    tables: tables::BENCHES,
+    tables: tables::ALL,
     passages: &[passages::RUN, passages::EXCLUSIONS],
 };
 pub(crate) const MANUAL: &[Page] = &[README, PERFORMANCE, BENCHES];

@@ -3,7 +3,7 @@
 use super::Value::{
     Cell, FastestPeer, LargestRatio, Losses, Machines, Provenance, RatioRange, Versus,
 };
-use super::results::Field::{CpuPercent, Ours, Requests, Stalls};
+use super::results::Field::{Baseline, Ours, Requests, Stalls};
 use super::{Line, Passage, Value};
 
 const fn line(text: &'static str, values: &'static [Value]) -> Line {
@@ -12,12 +12,18 @@ const fn line(text: &'static str, values: &'static [Value]) -> Line {
 
 pub(super) const RUN: Passage = Passage { name: "run", lines: &[line("{}", &[Provenance])] };
 
-/// A typical operation of each type but the table.
+/// A typical operation of each type.
 pub(super) const OVERVIEW: Passage = Passage {
     name: "overview",
     lines: &[
         line("| Operation | Our time | Fastest peer | Its time |", &[]),
         line("|---|---|---|---|", &[]),
+        line(
+            "| `LeaseTable`: acquire and release one of 1,024 recurring `u64` keys | {} |",
+            &[FastestPeer(&["grant_release_key1k/best"])],
+        ),
+        line("| The same, two threads | {} |", &[FastestPeer(&["grant_release_key1k_t2/best"])]),
+        line("| A new key, one thread | {} |", &[FastestPeer(&["one_off_u64_t1/maps"])]),
         line(
             "| `Leases`: acquire and release a free `u64` key, recurring or new | {} |",
             &[FastestPeer(&["keyed_typical_t1_shared/best"])],
@@ -26,6 +32,14 @@ pub(super) const OVERVIEW: Passage = Passage {
         line(
             "| `KeyedLock`: the same keys, one thread | {} |",
             &[FastestPeer(&["keyed_typical_t1_lock/best"])],
+        ),
+        line(
+            "| `Permit`: acquire and release one of four | {} |",
+            &[FastestPeer(&["permits_0_of_4/semaphore"])],
+        ),
+        line(
+            "| `LeasedMap`: acquire a key and update its value | {} |",
+            &[FastestPeer(&["values_update_t1/lockmap"])],
         ),
         line(
             "| `Sessions`: update and renew one of 100,000 | {} |",
@@ -58,48 +72,18 @@ pub(super) const OVERVIEW: Passage = Passage {
     ],
 };
 
-/// The results that other pages of the manual link to.
-pub(super) const FURTHER: Passage = Passage {
-    name: "further",
+/// The cost of observing a table.
+pub(super) const OBSERVERS: Passage = Passage {
+    name: "observers",
     lines: &[
-        line("| Operation | Our time | Section |", &[]),
-        line("|---|---|---|", &[]),
         line(
-            "| Grant and release a recurring key | {} in a `LeaseTable`, {} in `Leases` | Single calls |",
-            &[
-                Cell("calls_table_recurring/clock", Ours),
-                Cell("calls_leases_recurring/clock", Ours),
-            ],
+            "With `Builder::histograms`, a table's renewal of a `u64` key takes {}, against {} without.",
+            &[Cell("histograms_u64/plain", Ours), Cell("histograms_u64/plain", Baseline)],
         ),
         line(
-            "| A free key with a new holder per request | {}; {} with one holder | Keyed locks |",
-            &[Cell("keyed_traces_t1_each/best", Ours), Cell("keyed_traces_t1_shared/best", Ours)],
+            "With a subscription, each release sends an event. A grant, its release and receiving that event take {}, against {} without.",
+            &[Cell("subscription_u64/plain", Ours), Cell("subscription_u64/plain", Baseline)],
         ),
-        line(
-            "| A heartbeat, with 3,000 leases held | {} | Renewals, expiries and actors |",
-            &[Cell("beats_3000/heaps", Ours)],
-        ),
-        line(
-            "| Probing 50,000 idle leases with a TTL of 1 s | {} of a core | Renewals, expiries and actors |",
-            &[Cell("busy/actors_50000", CpuPercent)],
-        ),
-        line(
-            "| A handover between threads, as in a convoy | {} | Other comparisons |",
-            &[Cell("handover/parking_lot_fair", Ours)],
-        ),
-        line(
-            "| A permit | {} for one of four, {} for the last of 1,000 | Other comparisons |",
-            &[Cell("permits_0_of_4/semaphore", Ours), Cell("permits_999_of_1000/semaphore", Ours)],
-        ),
-        line(
-            "| A table's median expiry lateness, with a TTL of 1 s | {}; {} with a retention of 100 ms | Expiry lateness |",
-            &[Cell("lapse_table_steady/p50", Ours), Cell("lapse_table_tenth_steady/p50", Ours)],
-        ),
-        line(
-            "| An async job in a backlog | {} | Job runner |",
-            &[Cell("runner_tasks_backlog/tokio", Ours)],
-        ),
-        line("", &[]),
     ],
 };
 
@@ -186,7 +170,7 @@ pub(super) const SUMMARY: Passage = Passage {
         ),
         line(
             "On two threads, each renews or takes over its own block of keys; \
-             with [mixed keys](docs/performance.md#own-keys-in-blocks-or-mixed), the table takes {} the fastest peer's time.",
+             with [mixed keys](benches/README.md#own-keys-in-blocks-or-mixed), the table takes {} the fastest peer's time.",
             &[RatioRange("*_mixed_t2/best")],
         ),
         line("", &[]),

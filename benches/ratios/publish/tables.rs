@@ -3,9 +3,11 @@
 use super::results::Field;
 use super::{Column, Table, bursts};
 
-pub(super) const PERFORMANCE: &[Table] = &[TABLE_OPERATIONS, OWN_KEYS, TABLE, OBSERVED];
-
-pub(super) const BENCHES: &[Table] = &[
+pub(super) const ALL: &[Table] = &[
+    TABLE_OPERATIONS,
+    OWN_KEYS,
+    TABLE,
+    OBSERVED,
     CALLS,
     RENEWALS,
     MILLION,
