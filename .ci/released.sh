@@ -1,7 +1,7 @@
 # The step `released`: runs the latest release's doc examples, examples and integration tests against today's source.
 # `semver` compares only signatures. `RELEASED_PARTS` selects some of: tests examples docs postgres.
 # shellcheck shell=bash disable=SC2154
-release=9542d3ff
+release=03f0be26
 
 # Released files that cannot compile, as they use hidden items. Today's versions run instead.
 replaced_files=()
