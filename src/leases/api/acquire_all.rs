@@ -98,6 +98,9 @@ impl<K: Key> AcquireAll<K> {
     /// [convoy](crate::docs::holding#convoys), in which each grant costs a context switch. This setting lets the queues drain.
     /// In return, later requests can overtake this one until it queues. It never passes a queued request.
     ///
+    /// That wait outside the queue applies to each key, so it adds up over many contended keys. Among requests without this
+    /// setting, this one also gets fewer turns.
+    ///
     /// The [`timeout`](Self::timeout) still covers all keys. The request holds its earlier leases while it waits. If it
     /// loses one, it releases the others and starts again, and from then on queues at once.
     ///

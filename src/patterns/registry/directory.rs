@@ -202,6 +202,11 @@ impl<K: Key, V> Directory<K, V> {
         self.get(key).filter(|entry| entry.lease().check().is_ok())
     }
 
+    /// Returns the entry of one registration, unless it was removed.
+    pub(super) fn entry(&self, id: EntryId) -> Option<Entry<K, V>> {
+        self.store.entry(id)
+    }
+
     pub(super) fn entries(&self) -> Vec<Entry<K, V>> {
         self.state.lock().all(&self.store)
     }

@@ -28,8 +28,16 @@ impl<K: Key, V: Send + Sync + 'static> Provider<K, V> {
     /// A valid entry is found as by [`get`](super::Registry::get), also after this provider was ended or the registry was closed.
     /// `value` is dropped then, so call `get` first if it is costly to create.
     ///
+    /// A request that finds an entry does not queue, so it triggers no [probe](crate::docs::holding#idle-leases) of an owner
+    /// that is idle in `renew_until` on a blocked executor. A message to that owner does. A standby must use
+    /// [`register`](Self::register).
+    ///
+    /// Each new owner wakes all requests for its key. So if thousands wait, and each owner leaves at once, they are polled
+    /// many times each.
+    ///
     /// [Across processes](crate::docs::registry#across-processes), the entry comes from the local copy, so its owner may just
     /// have left. An owner whose entry does not decode is never found: the request waits until that lease ends.
+    /// Each request that finds no entry queues at the backend, so thousands for one key delay unrelated leases.
     ///
     /// # Example
     ///

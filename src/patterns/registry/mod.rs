@@ -228,7 +228,8 @@ impl<K: Key, V: Send + Sync + 'static> Registry<K, V> {
 
     /// Returns the entry of a key, if it has an owner with a valid lease.
     ///
-    /// It briefly locks one of 64 stripes, so it waits neither for a whole snapshot nor for calls on keys in other stripes.
+    /// It briefly locks one of 64 stripes, so it normally waits neither for a whole snapshot nor for calls on keys in other
+    /// stripes. But a call that is the first to notice an expiry ends that lease, and can then wait for a snapshot.
     ///
     /// # Example
     ///
@@ -304,6 +305,20 @@ impl<K: Key, V: Send + Sync + 'static> Registry<K, V> {
     #[must_use]
     pub fn entries(&self) -> Vec<Entry<K, V>> {
         self.owners.directory.entries()
+    }
+
+    /// Returns the number of entries that [`entries`](Self::entries) would list, including overdue ones.
+    ///
+    /// It copies nothing, but takes the lock that orders the registry's changes.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.owners.directory.len()
+    }
+
+    /// Returns whether [`len`](Self::len) is zero.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
     }
 
     /// Returns a stream that yields a snapshot of all entries, and then every change with consecutive sequence numbers.
@@ -419,8 +434,11 @@ impl<K: Key, V: Send + Sync + 'static> Registry<K, V> {
         self.owners.directory.shrink_to_fit();
     }
 
-    /// Closes the registry, so that waiting and future requests fail. Entries stay until their leases end. After the
-    /// last one, the reply completes and [watchers' streams](Self::watch) end.
+    /// Closes the registry, so that nothing more is registered. Requests that wait, or would have to, fail.
+    ///
+    /// This tells no owner to stop. Entries stay until their leases end, and lookups still find them, including
+    /// [`find_or_register`](Provider::find_or_register). After the last one, the reply completes and
+    /// [watchers' streams](Self::watch) end.
     ///
     /// # Example
     ///

@@ -299,6 +299,15 @@ pub struct Registration<K: Key, V: Send + Sync + 'static> {
 }
 
 impl<K: Key, V: Send + Sync + 'static> Registration<K, V> {
+    /// Returns this registration's own entry, with its current value, or `None` once that entry is removed.
+    ///
+    /// Unlike [`Registry::get`](super::Registry::get), it never returns a successor's entry. It does not check the lease, so
+    /// the entry may be [overdue](super::Registry::keep_overdue).
+    #[must_use]
+    pub fn entry(&self) -> Option<Entry<K, V>> {
+        self.directory.entry(self.id)
+    }
+
     /// Replaces the value. Readers that have the entry already keep the old one. Other processes see the new value once
     /// it is [published](Self::published), which happens in the background.
     ///

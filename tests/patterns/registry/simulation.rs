@@ -369,6 +369,15 @@ impl Simulation {
             let any = self.registry.get_or_overdue(&key).map(|entry| *entry.value());
             assert_eq!(any, expected.get(&key).map(|known| known.value));
         }
+        assert_eq!(self.registry.entries().len(), self.shown.len());
+        assert_eq!(self.registry.len(), self.shown.len());
+        assert_eq!(self.registry.is_empty(), self.shown.is_empty());
+        // A registration finds only its own entry, whoever has the key by now.
+        for (lease, owned) in self.owned.iter().enumerate() {
+            let Some(owned) = owned else { continue };
+            let own = self.shown.get(owned.key()).filter(|shown| shown.lease == lease);
+            assert_eq!(owned.entry().map(|entry| *entry.value()), own.map(|it| it.known.value));
+        }
     }
 
     fn run(mut self) {

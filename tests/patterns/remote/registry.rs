@@ -27,6 +27,18 @@ fn entries_are_overdue_during_an_outage_and_correct_after_it() {
 }
 
 #[test]
+fn a_registration_has_its_own_entry_and_the_length_counts_remote_ones() {
+    let (_cluster, [here, there]) = cluster(0);
+    let services = registry(&here);
+    let own = now(services.provider("ann", LONG).register(1, "a".into())).unwrap();
+    let _remote = now(registry(&there).provider("bob", LONG).register(2, "b".into())).unwrap();
+    own.set("newer".into()).unwrap();
+    now(services.refresh()).unwrap();
+    assert_eq!(own.entry().unwrap().value(), "newer");
+    assert_eq!((services.len(), services.entries().len()), (2, 2));
+}
+
+#[test]
 fn a_late_listing_does_not_bring_back_an_earlier_owner() {
     for is_known in [false, true] {
         let ((cluster, set_filter), (sender, lists)) = (filtered(), channel());
