@@ -1,0 +1,81 @@
+//! The chat's rooms, against a database of four connections.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use leasehold::registry::{Event, Registry};
+use leasehold::{Leases, StaleToken};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::puppet::{SETTINGS, TERM};
+use crate::Room;
+use crate::database::{Database, HANGS, LATENCY};
+use crate::on_demand::{Actors, CallError, Mailbox};
+
+type Chat = Arc<Actors<Room>>;
+
+fn chat() -> (Chat, Registry<String, Mailbox<Room>>) {
+    let rooms = Registry::from(Leases::on_tokio());
+    (Actors::new(rooms.clone(), Database::new(4), SETTINGS), rooms)
+}
+
+async fn post(chat: &Chat, room: &str, text: &str) -> Result<usize, CallError> {
+    let room = room.to_owned();
+    timeout(TERM * 200, chat.call(&room, text.to_owned())).await.expect("the call never ends")
+}
+
+#[tokio::test(start_paused = true)]
+async fn thousands_of_rooms_start_once_although_they_queue_for_many_terms() {
+    let (chat, rooms) = chat();
+    let mut changes = rooms.watch();
+    let begin = Instant::now();
+    let mut starts = 0;
+    let mut count_starts = || {
+        while let Some(change) = changes.try_recv() {
+            starts += usize::from(matches!(change.event, Event::Set(_)));
+        }
+    };
+
+    let mut posts = JoinSet::new();
+    for room in 0..5_000 {
+        let chat = chat.clone();
+        posts.spawn(async move { post(&chat, &format!("room {room}"), "hello").await });
+        sleep(Duration::from_millis(2)).await;
+        count_starts();
+    }
+    while let Some(posted) = posts.join_next().await {
+        assert_eq!(posted.unwrap().unwrap(), 1);
+        count_starts();
+    }
+
+    assert_eq!((starts, rooms.len()), (5_000, 5_000));
+    // Two statements per room, and no idle connection.
+    let busy = LATENCY * 2 * 5_000 / 4;
+    assert!(busy > TERM * 5 && begin.elapsed() < busy + TERM, "{:?}", begin.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_post_that_hangs_fails_alone() {
+    let (chat, _) = chat();
+    let posts = ["before", HANGS, "after"].map(|text| post(&chat, "lobby", text));
+    let results = join_all(posts).await;
+    assert!(matches!(results[..], [Ok(1), Err(CallError::Interrupted), Ok(2)]), "{results:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_room_leaves_nothing_and_its_successor_fences_it() {
+    let (chat, rooms) = chat();
+    assert_eq!(post(&chat, "lobby", "first").await.unwrap(), 1);
+    let former = rooms.get("lobby").unwrap().lease().token();
+
+    sleep(SETTINGS.idle + TERM).await;
+    assert!(rooms.is_empty());
+    assert_eq!(Arc::strong_count(&chat), 1, "a task is left");
+
+    assert_eq!(post(&chat, "lobby", "second").await.unwrap(), 2);
+    let connection = chat.shared.connect().await.unwrap();
+    let late = connection.append("lobby", former, "late".to_owned()).await;
+    assert!(matches!(late, Err(StaleToken { .. })));
+}
