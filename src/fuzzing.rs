@@ -3,11 +3,11 @@
 //!
 //! The types mirror those of `word`, which stay private; the mirror decides nothing.
 
-use crate::table::store::page;
+use crate::table::store::slot;
 use crate::table::store::word::{self, Word};
 
 /// Slots of a page.
-pub const SLOTS: usize = page::SLOTS;
+pub const SLOTS: usize = slot::SLOTS;
 /// The last stamp of a slot.
 pub const STAMP_MAX: u64 = word::STAMP_MAX;
 /// The last tick of a word.

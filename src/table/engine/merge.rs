@@ -20,7 +20,8 @@ use crate::table::engine::shard::{Ctx, Shard};
 use crate::table::store::cloning::cloning;
 use crate::table::store::hash_range::HashRange;
 use crate::table::store::memory::arena::Blank;
-use crate::table::store::page::{Page, SLOTS, SPARSE_KEYS_MAX};
+use crate::table::store::page::{Page, SPARSE_KEYS_MAX};
+use crate::table::store::slot::SLOTS;
 use crate::table::store::successors::{Outcome, Succession, Verdict};
 
 /// The context of a shrinker, which has no hasher.

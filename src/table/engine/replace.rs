@@ -24,8 +24,8 @@ use crate::table::store::hash::Hash;
 use crate::table::store::hash_range::HashRange;
 use crate::table::store::memory::arena::{Blank, TickWindow};
 use crate::table::store::memory::grant_times;
-use crate::table::store::page::{CHURN_INSERTIONS_MAX, Page, SLOTS, SPARSE_KEYS_MAX};
-use crate::table::store::slot::Slot;
+use crate::table::store::page::{CHURN_INSERTIONS_MAX, Page, SPARSE_KEYS_MAX};
+use crate::table::store::slot::{SLOTS, Slot};
 use crate::table::store::successors::Successors;
 use crate::table::store::word::{DEADLINE_MAX, TICK_SLACK, Word, past};
 

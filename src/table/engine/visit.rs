@@ -13,8 +13,8 @@ use crate::table::events::hub::Sink;
 use crate::table::expiry::schedule::NextExpirations;
 use crate::table::expiry::swept::Swept;
 use crate::table::store::due::NEVER;
-use crate::table::store::page::{Page, SLOTS};
-use crate::table::store::slot::Slot;
+use crate::table::store::page::Page;
+use crate::table::store::slot::{SLOTS, Slot};
 use crate::table::store::slot_ref::SlotRef;
 use crate::table::store::word::{Cause, DEADLINE_MAX, State, Word};
 

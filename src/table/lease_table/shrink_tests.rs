@@ -6,7 +6,8 @@ use super::sparse_tests::{Table, builder, hold, pages, use_once};
 use crate::clock::ManualClock;
 use crate::mem::os::IS_SUPPORTED;
 use crate::table::store::hash::Hash;
-use crate::table::store::page::{SLOTS, SPARSE_KEYS_MAX};
+use crate::table::store::page::SPARSE_KEYS_MAX;
+use crate::table::store::slot::SLOTS;
 use crate::table::store::steps::steps_of;
 
 const BURST: u64 = 400 * SLOTS as u64;

@@ -9,7 +9,8 @@ use crate::id::HolderId;
 use crate::key::hasher::DefaultHashBuilder;
 use crate::table::builder::{Builder, SPARSE_PAGES};
 use crate::table::lease_table::LeaseTable;
-use crate::table::store::page::{SLOTS, SPARSE_KEYS_MAX};
+use crate::table::store::page::SPARSE_KEYS_MAX;
+use crate::table::store::slot::SLOTS;
 use crate::table::store::steps::steps_of;
 
 pub(super) type Table = LeaseTable<u64, DefaultHashBuilder, ManualClock>;

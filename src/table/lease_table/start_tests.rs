@@ -13,7 +13,7 @@ use crate::sync::std_arc::Arc;
 use crate::table::Revoke;
 use crate::table::lease::LeaseGuard;
 use crate::table::lease_table::LeaseTable;
-use crate::table::store::page::SLOTS;
+use crate::table::store::slot::SLOTS;
 
 fn holder(number: u64) -> HolderId {
     HolderId::new(number).unwrap()

@@ -13,7 +13,8 @@ use crate::table::events::backpressure::tests::meets_pressure;
 use crate::table::events::ended::Causes;
 use crate::table::lease_table::LeaseTable;
 use crate::table::store::hash::Hash;
-use crate::table::store::page::{Page, SLOTS};
+use crate::table::store::page::Page;
+use crate::table::store::slot::SLOTS;
 use crate::table::store::word::{DEADLINE_MAX, INCARNATION_MAX, STAMP_MAX};
 use crate::table::waiting::waiters::Request;
 use crate::threads::alarm::Sleeper;
@@ -181,7 +182,7 @@ fn a_table_with_a_capacity_begins_with_a_run_of_pages() {
     let table = builder().shards(2).capacity(200_000).build().unwrap();
     let engine = table.engine();
     let pages: Vec<_> = engine.shards.iter().flat_map(|shard| pages(shard)).collect();
-    assert!(pages.len() * crate::table::store::page::SLOTS >= 200_000);
+    assert!(pages.len() * crate::table::store::slot::SLOTS >= 200_000);
     let size = size_of_val(pages[0]);
     assert!(pages.windows(2).all(|two| {
         core::ptr::from_ref(two[1]).addr() == core::ptr::from_ref(two[0]).addr() + size

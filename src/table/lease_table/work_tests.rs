@@ -11,7 +11,7 @@ use crate::table::builder::Builder;
 use crate::table::grant::Grant;
 use crate::table::lease_table::LeaseTable;
 use crate::table::store::hash::Hash;
-use crate::table::store::page::SLOTS;
+use crate::table::store::slot::SLOTS;
 use crate::table::store::steps::steps_of;
 
 type Table = LeaseTable<u64, DefaultHashBuilder, ManualClock>;

@@ -14,10 +14,17 @@ use core::hash::{BuildHasher, Hash as StdHash};
 
 use crate::key::hasher::DefaultHashBuilder;
 use crate::sync::std_atomic::{AtomicU64, Ordering};
+use crate::table::store::slot::SLOTS;
 use crate::table::store::word::{TAG_MASK, identity_bits};
 
 /// Whether every table has the same layout. Models and fuzz targets must be reproducible.
 const IS_UNSEEDED: bool = cfg!(any(leasehold_loom, leasehold_shuttle, fuzzing));
+
+/// The number of a hash's low bits that choose its home. Their values are many more than the slots, whose number is not
+/// a power of two, so that every slot is the home of about as many hashes.
+const HOME_BITS: u32 = 16;
+
+const _: () = assert!(HOME_BITS <= TAG_MASK.count_ones(), "a tag chooses the home of its hash");
 
 /// A hasher whose results are independent of those of every other table.
 pub(crate) trait KeyHasher {
@@ -110,6 +117,13 @@ impl Hash {
         self.0.rotate_left(shard_bits)
     }
 
+    /// Returns the index of the slot at which a search begins.
+    #[inline]
+    pub(crate) const fn home(self) -> usize {
+        let low = (self.0 & ((1 << HOME_BITS) - 1)) as usize;
+        (low * SLOTS) >> HOME_BITS
+    }
+
     /// Returns whether a slot with this identity may have a key with this hash.
     #[inline]
     pub(crate) const fn is_tag_of(self, identity: u64) -> bool {
@@ -128,7 +142,6 @@ mod tests {
     use std::collections::HashSet;
 
     use super::*;
-    use crate::table::store::page::SLOTS;
 
     /// Patterns of real keys: consecutive numbers, multiples, addresses, numbers in the upper bits.
     const PATTERNS: [fn(u64) -> u64; 6] = [

@@ -16,6 +16,19 @@ use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
 use crate::table::store::cloning::cloning;
 use crate::table::store::word::{self, Cause, State, Word};
 
+/// The number of slots in a page. With `u64` keys, a page takes 25 cache lines. That is an odd number, so that the
+/// headers of many pages spread over all sets of the processor's caches. Tiny in models and in the stress build, so
+/// that their pages are replaced all the time.
+pub(crate) const SLOTS: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) {
+    2
+} else if cfg!(leasehold_tiny) {
+    6
+} else {
+    48
+};
+
+const _: () = assert!(SLOTS % 2 == 0 && SLOTS <= 64, "slot indices fit the six low bits");
+
 /// It takes 24 bytes and the key, so two slots of a `u64` table share a cache line.
 #[repr(C)]
 pub(crate) struct Slot<K> {

@@ -5,8 +5,8 @@ use core::ptr::NonNull;
 
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use crate::table::store::hash::Hash;
-use crate::table::store::page::{Page, SLOTS};
-use crate::table::store::slot::Slot;
+use crate::table::store::page::Page;
+use crate::table::store::slot::{SLOTS, Slot};
 use crate::table::store::word::Word;
 
 /// The bits of a [`SlotPtr`] that are the index. They are free, as pages are aligned to 64 bytes.

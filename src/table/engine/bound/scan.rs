@@ -16,7 +16,7 @@ use crate::table::engine::find::Known;
 use crate::table::engine::shard::Shard;
 use crate::table::expiry::swept::{Sweeping, Swept};
 use crate::table::store::cursor::Cursor;
-use crate::table::store::page::SLOTS;
+use crate::table::store::slot::SLOTS;
 use crate::table::store::slot_ref::SlotRef;
 use crate::table::store::word::{Word, past};
 

@@ -4,7 +4,8 @@ use core::mem::offset_of;
 use core::ptr::{self, NonNull};
 
 use crate::sync::std_atomic::{AtomicU64, Ordering};
-use crate::table::store::page::{Page, SLOTS};
+use crate::table::store::page::Page;
+use crate::table::store::slot::SLOTS;
 
 /// The time of a lease whose winner stored its id only after the page was copied. It is no tick of a clock: a clock may
 /// start at 0, but not at its end.
