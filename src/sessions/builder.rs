@@ -15,7 +15,7 @@ use crate::clock::QuantaClock;
 use crate::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::table::LeaseTable;
-use crate::table::engine::bound::room::Room;
+use crate::table::engine::sessions::room::Room;
 
 /// How long a small table remembers that a key's session has expired, unless it needs the room.
 const RETENTION: Duration = Duration::from_secs(24 * 3600);

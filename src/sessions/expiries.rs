@@ -15,7 +15,7 @@ use crate::key::Key;
 use crate::key::hasher::DefaultHashBuilder;
 use crate::sync::receive::{self, RecvTimeoutError};
 use crate::sync::std_arc::{Arc, Weak};
-use crate::table::engine::bound::room::Room;
+use crate::table::engine::sessions::room::Room;
 use crate::table::engine::state::Engine;
 
 /// Receives the sessions that expire, with their values. Created by [`Sessions::expired`](super::Sessions::expired).

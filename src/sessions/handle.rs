@@ -18,8 +18,8 @@ use crate::key::Key;
 use crate::key::into_key::IntoKey;
 use crate::monitor::stats::Stats;
 use crate::sync::std_arc::Arc;
-use crate::table::engine::bound::Wanted;
-use crate::table::engine::bound::fast_path::Found;
+use crate::table::engine::sessions::Wanted;
+use crate::table::engine::sessions::fast_path::Found;
 use crate::table::store::word::Cause;
 
 /// A concurrent map of leases for clients that come back with a key and a token. Each has a value, and expires exactly

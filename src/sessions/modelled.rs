@@ -9,7 +9,7 @@ use crate::id::Token;
 use crate::sync::hazard::modelled::scan_count;
 use crate::sync::lanes::Lanes;
 use crate::sync::thread_number;
-use crate::table::engine::bound::ValueId;
+use crate::table::engine::sessions::ValueId;
 use crate::threads::wait_budget::WaitBudget;
 
 const LISTS: usize = 2;

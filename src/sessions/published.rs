@@ -16,7 +16,7 @@ use crate::sync::Lock;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::queue::SegQueue;
 use crate::sync::std_atomic::AtomicU8;
-use crate::table::engine::bound::ValueId;
+use crate::table::engine::sessions::ValueId;
 use crate::table::events::backpressure::{self, Backpressure, Pressure, Progress};
 
 /// This many cells in a row go to one free list.

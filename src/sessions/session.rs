@@ -9,8 +9,8 @@ use super::loan::{Loan, Terms};
 use super::shared::Shared;
 use super::token::SessionToken;
 use crate::key::Key;
-use crate::table::engine::bound::Wanted;
-use crate::table::engine::bound::fast_path::Place;
+use crate::table::engine::sessions::Wanted;
+use crate::table::engine::sessions::fast_path::Place;
 use crate::table::store::word::Cause;
 
 /// Exclusive access to a session, for the closure of [`Sessions::with`](super::Sessions::with) or

@@ -20,15 +20,15 @@ use crate::sync::panics::catch;
 use crate::sync::pin::Pinned;
 use crate::sync::std_arc::Arc;
 use crate::sync::thread;
-use crate::table::engine::bound::fast_path::Found;
-use crate::table::engine::bound::{BoundTable, NotBound, Seen, Wanted};
 use crate::table::engine::find::{Known, Locate};
+use crate::table::engine::sessions::fast_path::Found;
+use crate::table::engine::sessions::{NotBound, Seen, SessionTable, Wanted};
 use crate::table::store::hash::Hash;
 use crate::table::store::slot;
 use crate::table::store::word::Cause;
 use crate::timers::Timebase;
 
-pub(super) type Table<K> = BoundTable<K, DefaultHashBuilder, SessionClock>;
+pub(super) type Table<K> = SessionTable<K, DefaultHashBuilder, SessionClock>;
 
 pub(super) struct Shared<K, V> {
     pub(super) table: Table<K>,

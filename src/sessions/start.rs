@@ -14,10 +14,10 @@ use crate::key::Key;
 use crate::key::hasher::DefaultHashBuilder;
 use crate::key::into_key::IntoKey;
 use crate::sync::panics;
-use crate::table::engine::bound::claim::{self, NotClaimed};
-use crate::table::engine::bound::short_wait::ShortWait;
-use crate::table::engine::bound::{NotBound, Phase, Wanted};
 use crate::table::engine::find::Known;
+use crate::table::engine::sessions::claim::{self, NotClaimed};
+use crate::table::engine::sessions::short_wait::ShortWait;
+use crate::table::engine::sessions::{NotBound, Phase, Wanted};
 use crate::table::store::hash::Hash;
 
 type Claim<'g, K> = claim::Claim<'g, K, DefaultHashBuilder, SessionClock>;

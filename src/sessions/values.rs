@@ -13,7 +13,7 @@ use super::waiters::Waiters;
 use crate::mem::os::simulated::Words;
 use crate::sync::panics::catch;
 use crate::sync::{Lock, UnsafeCell};
-use crate::table::engine::bound::ValueId;
+use crate::table::engine::sessions::ValueId;
 use crate::threads::wait_budget::WaitBudget;
 
 /// Larger values are boxed. Only a shrink gives cells back, so this bounds what stays after a peak without one.

@@ -14,7 +14,7 @@ use crate::collections::shrink::Shrink;
 use crate::id::Token;
 use crate::sync::thread::{self, Thread};
 use crate::sync::{Lock, time};
-use crate::table::engine::bound::ValueId;
+use crate::table::engine::sessions::ValueId;
 
 /// How long a waiter can be overtaken. It is also the least time between two hand-overs of a cell, as each leaves the value
 /// unused until a thread has woken.

@@ -11,7 +11,7 @@ use super::{Cells, FIRST_CHUNK, RUN, Reserves, locate};
 use crate::mem::os::simulated::Words;
 use crate::mem::os::{IS_SUPPORTED, Items, os_page};
 use crate::sync::atomic::Ordering;
-use crate::table::engine::bound::ValueId;
+use crate::table::engine::sessions::ValueId;
 use crate::threads::wait_budget::WaitBudget;
 
 /// A shrink leaves the cells alone unless one in so many is unused, and the unused ones would fill so many OS pages.

@@ -84,12 +84,11 @@
 //! 13. [`subscribe`]: subscribing to the ends of leases
 //! 14. [`wait`]: joining a queue, checking whether the resource was granted, leaving
 //! 15. [`first_try`], [`permit_host`]: what only `Leases` need
-//! 16. [`by_key`], [`bound`]: renewing and releasing by key and token, and the leases of `Sessions`
+//! 16. [`by_key`], [`sessions`]: renewing and releasing by key and token, and the leases of `Sessions`
 //! 17. [`stats`], [`waiters`]: the metrics, and who waits for what
 //! 18. [`shrink`]: giving memory back, and counting it
 
 pub(crate) mod acquire;
-pub(crate) mod bound;
 pub(crate) mod by_grant;
 pub(crate) mod by_key;
 pub(crate) mod evict;
@@ -109,6 +108,7 @@ pub(crate) mod release;
 pub(crate) mod renew;
 pub(crate) mod replace;
 pub(crate) mod report;
+pub(crate) mod sessions;
 pub(crate) mod shard;
 pub(crate) mod shrink;
 pub(crate) mod state;

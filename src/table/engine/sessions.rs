@@ -8,7 +8,7 @@
 //!
 //! 1. Load the word, then read the clock, then CAS or reload that word. So a reading is never combined with a newer word.
 //! 2. End an overdue lease before reporting that it is gone. A renewal with an older reading then loses its CAS.
-//! 3. After starting or shortening a lease, [read the clock again](BoundTable::recount). A renewal that extends a lease
+//! 3. After starting or shortening a lease, [read the clock again](SessionTable::recount). A renewal that extends a lease
 //!    skips this: an old reading cannot take time away there.
 //!
 //! Every operation here protects its page, and such a table has no other callers. It therefore does not need invariant P2 across
@@ -96,7 +96,7 @@ pub(crate) enum NotBound {
     Reserved(u64),
 }
 
-/// A slot as one lookup saw it. [`BoundTable::find`] returns it only with a lease that was valid at `now`.
+/// A slot as one lookup saw it. [`SessionTable::find`] returns it only with a lease that was valid at `now`.
 pub(crate) struct Seen<'g, K> {
     hash: Hash,
     found: SlotRef<'g, K>,
@@ -158,7 +158,7 @@ impl<'g, K> Seen<'g, K> {
 }
 
 /// A table that has only bound leases, and their limit.
-pub(crate) struct BoundTable<K, S, C> {
+pub(crate) struct SessionTable<K, S, C> {
     pub(crate) engine: Arc<Engine<K, S, C>>,
     /// The sink has it too.
     pub(crate) room: Arc<Room>,
@@ -166,7 +166,7 @@ pub(crate) struct BoundTable<K, S, C> {
 
 // ---- finding ---------------------------------------------------------------------------------------
 
-impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
+impl<K: Key, S: BuildHasher, C: Clock> SessionTable<K, S, C> {
     /// Finds a valid lease. Ends the key's lease if that has expired.
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn find<'g>(
@@ -232,7 +232,7 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
 
 // ---- renewing --------------------------------------------------------------------------------------
 
-impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
+impl<K: Key, S: BuildHasher, C: Clock> SessionTable<K, S, C> {
     /// Sets the deadline of a session to `ticks` from now.
     #[inline(never)]
     pub(crate) fn renew(
@@ -338,7 +338,7 @@ fn counter_of(cause: Cause) -> Counter {
     if cause == Cause::Released { Counter::Release } else { Counter::Revocation }
 }
 
-impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
+impl<K: Key, S: BuildHasher, C: Clock> SessionTable<K, S, C> {
     /// Ends a lease that has a value and is still valid, as [`try_end`](Self::try_end) does. Returns whether it did.
     pub(crate) fn end(&self, lease: Known, cause: Cause, ended: &dyn Fn()) -> bool {
         let pinned = self.engine.pin();

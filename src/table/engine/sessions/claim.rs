@@ -9,7 +9,7 @@ use core::mem::{self, ManuallyDrop};
 use core::task::Waker;
 
 use super::room::Change;
-use super::{BoundTable, Phase, Seen, ValueId, WAITER};
+use super::{Phase, Seen, SessionTable, ValueId, WAITER};
 use crate::clock::Clock;
 use crate::counters::stripes::Counter;
 use crate::id::Token;
@@ -34,7 +34,7 @@ pub(crate) enum NotClaimed {
 
 /// A reserved key, with room for its session. Dropping it frees both.
 pub(crate) struct Claim<'g, K: Key, S: BuildHasher, C: Clock> {
-    table: &'g BoundTable<K, S, C>,
+    table: &'g SessionTable<K, S, C>,
     pinned: &'g Pinned<'g>,
     seen: Seen<'g, K>,
     /// Whether this thread made the grant, and so has yet to store a holder.
@@ -45,13 +45,13 @@ pub(crate) struct Claim<'g, K: Key, S: BuildHasher, C: Clock> {
 /// A lease that was just bound to a cell. Its owner must [finish](Self::finish) it.
 #[must_use]
 pub(crate) struct Started<'g, K: Key, S: BuildHasher, C: Clock> {
-    table: &'g BoundTable<K, S, C>,
+    table: &'g SessionTable<K, S, C>,
     pinned: &'g Pinned<'g>,
     seen: Seen<'g, K>,
     ticks: u64,
 }
 
-impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
+impl<K: Key, S: BuildHasher, C: Clock> SessionTable<K, S, C> {
     /// Returns for how long a key is reserved for a session of `ticks`, if its inserter hangs. The minimum keeps inserts
     /// with tiny TTLs from overtaking each other forever.
     #[inline]
@@ -192,7 +192,7 @@ impl<'g, K: Key, S: BuildHasher, C: Clock> Claim<'g, K, S, C> {
         self.seen.token()
     }
 
-    /// Takes the room for a [resumed](BoundTable::resume) claim. Returns `false` if there is none.
+    /// Takes the room for a [resumed](SessionTable::resume) claim. Returns `false` if there is none.
     pub(crate) fn reserve_room(&mut self) -> bool {
         self.room = self.table.room.reserve();
         self.room.is_some()

@@ -6,7 +6,7 @@
 use core::borrow::Borrow;
 use core::hash::BuildHasher;
 
-use super::{BoundTable, Seen, ValueId, Wanted};
+use super::{Seen, SessionTable, ValueId, Wanted};
 use crate::clock::Clock;
 use crate::counters::measures::Measure;
 use crate::counters::stripes::{Counter, HazardGuard, Stripe};
@@ -44,7 +44,7 @@ pub(crate) struct Place<'f, K> {
     stripe: &'f Stripe,
 }
 
-impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
+impl<K: Key, S: BuildHasher, C: Clock> SessionTable<K, S, C> {
     /// Finds a valid session. It calls `prefetch` with the value's id before it reads the clock.
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn find_fast<Q>(

@@ -6,7 +6,7 @@ use core::ops::ControlFlow;
 
 use super::room::Occupancy;
 use super::short_wait::ShortWait;
-use super::{BoundTable, Seen, ValueId};
+use super::{Seen, SessionTable, ValueId};
 use crate::clock::Clock;
 use crate::collections::sort::sort_by_rank;
 use crate::key::Key;
@@ -24,7 +24,7 @@ use crate::table::store::word::{Word, past};
 const SWEEP_BUDGET: usize = 64;
 
 locals! {
-    /// Whether this thread is in [`BoundTable::sweep_some`].
+    /// Whether this thread is in [`SessionTable::sweep_some`].
     static IS_SWEEPING: Cell<bool> = Cell::new(false);
 }
 
@@ -45,7 +45,7 @@ impl<K: Clone> Listed<'_, K> {
 
 type Visitor<'a, K> = dyn FnMut(Listed<'_, K>) -> ControlFlow<()> + 'a;
 
-impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
+impl<K: Key, S: BuildHasher, C: Clock> SessionTable<K, S, C> {
     /// Visits every valid session, and ends every lease that is overdue.
     pub(crate) fn scan(&self, visit: &mut dyn FnMut(Listed<'_, K>)) {
         self.scan_by(&|| self.engine.clock.now(), visit);
