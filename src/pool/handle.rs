@@ -96,7 +96,7 @@ pub(super) struct Owner {
 impl Drop for Owner {
     #[inline]
     fn drop(&mut self) {
-        if !self.shared.is_inherited() {
+        if !self.shared.is_forked() {
             let mut state = self.shared.state.lock();
             state.close(None);
             // The process may exit before the supervisor runs again.
@@ -203,7 +203,7 @@ impl Pool {
     #[must_use]
     #[inline]
     pub fn stats(&self) -> Stats {
-        if self.owner.shared.is_inherited() {
+        if self.owner.shared.is_forked() {
             return Stats::default();
         }
         let state = self.owner.shared.state.lock();
@@ -214,7 +214,7 @@ impl Pool {
     #[must_use]
     #[inline]
     pub fn metrics(&self) -> PoolMetrics {
-        if self.owner.shared.is_inherited() {
+        if self.owner.shared.is_forked() {
             return PoolMetrics::default();
         }
         let state = self.owner.shared.state.lock();
@@ -254,7 +254,7 @@ impl Pool {
     #[inline]
     pub fn shutdown(&self, grace: Duration) -> Reply<()> {
         let pool = self.owner.shared.clone();
-        if pool.is_inherited() {
+        if pool.is_forked() {
             return Reply::new(async {});
         }
         let ticks = pool.clock.rate().ticks_floor(grace).saturating_add(1);
@@ -273,7 +273,7 @@ impl Pool {
         #[cfg(feature = "tokio")]
         let owner = self.owner.clone();
         Reply::new(async move {
-            if pool.is_inherited() {
+            if pool.is_forked() {
                 return;
             }
             // A paused clock would jump to the deadline while the threads exit. This also keeps the closures' hold.

@@ -64,7 +64,7 @@ impl Submitted {
             if let Poll::Ready(outcome) = self.task.poll(cx.waker(), tick.unwrap_or(u64::MAX)) {
                 return Poll::Ready(outcome);
             }
-            if self.pool.is_inherited() {
+            if self.pool.is_forked() {
                 self.leave(Caller::Cancelled);
                 return Poll::Ready(Err(PoolError::Interrupted));
             }
@@ -94,7 +94,7 @@ impl Submitted {
     #[inline]
     fn leave(&self, caller: Caller) -> bool {
         self.task.leave(caller, || {
-            if !self.pool.is_inherited() {
+            if !self.pool.is_forked() {
                 self.pool.state.lock().cancel(self.index, &self.task);
             }
         })
@@ -103,7 +103,7 @@ impl Submitted {
     #[inline]
     fn detach(self) {
         let has_failed = self.leave(Caller::Detached);
-        if has_failed && !self.pool.is_inherited() {
+        if has_failed && !self.pool.is_forked() {
             self.task.report_to(&mut self.pool.state.lock().failures);
             self.pool.supervisor.wake();
         }
@@ -113,7 +113,7 @@ impl Submitted {
 impl Drop for Submitted {
     #[inline]
     fn drop(&mut self) {
-        if self.timer.is_some() && self.pool.is_inherited() {
+        if self.timer.is_some() && self.pool.is_forked() {
             // A thread that stayed behind in the fork may hold the lock of its stripe.
             mem::forget(self.timer.take());
         }

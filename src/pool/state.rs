@@ -270,14 +270,14 @@ impl Shared {
     /// Returns whether this is the copy in a forked child, which has none of the pool's threads. One of them may
     /// have held the lock, so the child must not wait for it.
     #[inline]
-    pub(super) fn is_inherited(&self) -> bool {
+    pub(super) fn is_forked(&self) -> bool {
         self.generation != fork::generation()
     }
 
     /// Queues a task, and returns its index in the queue. A rejected task's closure is dropped here.
     #[inline]
     pub(super) fn submit(&self, task: &TaskRef) -> Result<usize, PoolError> {
-        if self.is_inherited() {
+        if self.is_forked() {
             task.clear();
             return Err(PoolError::Closed);
         }
@@ -311,7 +311,7 @@ impl Shared {
 impl CloseListener for Shared {
     #[inline]
     fn on_close(&self) {
-        if self.is_inherited() {
+        if self.is_forked() {
             return;
         }
         let mut state = self.state.lock();

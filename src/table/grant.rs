@@ -111,7 +111,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             if is_live && word.stamp() == id.stamp() {
                 // No later than the deadline, though the clock may have stepped back since (invariant P10).
                 let won =
-                    NewGrant { granted: word.unwaited(), since: page.time(now).min(word.tick()) };
+                    NewGrant { granted: word.unwaited(), time: page.time(now).min(word.tick()) };
                 let known = (id.hash, id.identity());
                 let is_reported = self.events.emits(EndCause::Released);
                 return Ok(Handle::new(

@@ -28,7 +28,7 @@ const RUNS_PER_WORD: usize = u64::BITS as usize;
 type Found<'a> = (NonNull<()>, Protection<'a>);
 
 #[derive(Default)]
-pub(super) struct Directory {
+pub(super) struct RosterDirectory {
     first: OnceBox<Block>,
 }
 
@@ -64,7 +64,7 @@ impl VacantRun<'_> {
     }
 }
 
-impl Directory {
+impl RosterDirectory {
     /// Lends the ids for slot 0, or for the segment that begins at a slot.
     pub(super) fn claim(&self, first_slot: usize) -> VacantRun<'_> {
         let mut link = &self.first;
@@ -190,7 +190,7 @@ impl Block {
         let cursor = self.cursor.load(Ordering::Relaxed) as usize;
         for step in 0..self.lent.len() {
             let word = (cursor + step) % self.lent.len();
-            // Acquire: pairs with `Directory::remove`. Relaxed on failure: the search goes on.
+            // Acquire: pairs with `RosterDirectory::remove`. Relaxed on failure: the search goes on.
             let claimed =
                 self.lent[word].cas_loop(Ordering::Acquire, Ordering::Relaxed, set_lowest_free);
             if let Ok(former) = claimed {
@@ -209,7 +209,7 @@ impl Block {
 
     /// Returns the roster of a run. Returns `None` if the run was free at some point of the call.
     fn protect<'a>(&self, run: usize, hazards: &'a Domain) -> Option<Found<'a>> {
-        // Acquire: a null pairs with `Directory::remove`. The second load confirms any other value.
+        // Acquire: a null pairs with `RosterDirectory::remove`. The second load confirms any other value.
         let announced = NonNull::new(self.rosters[run].load(Ordering::Acquire))?;
         let protection = hazards.protect(announced.as_ptr());
         // SeqCst: step 3 of a hazard pointer's reader. It also acquires the roster from `VacantRun::publish`.
@@ -229,7 +229,7 @@ mod tests {
         const PEAK: usize = 1_500;
         let mut random = fastrand::Rng::with_seed(1);
         let domain = Domain::new();
-        let directory = Directory::default();
+        let directory = RosterDirectory::default();
         let mut runs = Vec::new();
         let mut first_ids = HashSet::new();
         for address in 1..20 * PEAK {

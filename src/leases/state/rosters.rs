@@ -13,7 +13,7 @@ use core::ptr::NonNull;
 
 use crossbeam_utils::CachePadded;
 
-use super::directory::Directory;
+use super::directory::RosterDirectory;
 use super::roster::{Entry, Pooled, Roster, VacantSlot};
 use crate::id::HolderId;
 use crate::mem::boxed::boxed_array;
@@ -53,7 +53,7 @@ impl<T: Pooled> Cache<T> {
 }
 
 pub(crate) struct Rosters<T: Pooled> {
-    directory: Directory,
+    directory: RosterDirectory,
     pub(super) hazards: Domain,
     caches: OnceBox<[CachePadded<Cache<T>>; CACHES]>,
     /// Admits one shrinker at a time, as the reserves of the rosters require.
@@ -63,7 +63,7 @@ pub(crate) struct Rosters<T: Pooled> {
 impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
     pub(in crate::leases) fn new() -> Self {
         Self {
-            directory: Directory::default(),
+            directory: RosterDirectory::default(),
             hazards: Domain::new(),
             caches: OnceBox::default(),
             shrinker: SoleFlag::default(),

@@ -94,11 +94,11 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     ) -> Decision {
         let SlotRef { page, slot, word, .. } = found;
         // This fails in a draft (invariant P7), and if the clock is behind the page's floor.
-        let Some(since) = page.time_ahead(request.now) else { return Decision::Undecided };
+        let Some(time) = page.time_ahead(request.now) else { return Decision::Undecided };
 
         // 1. Grant a vacant slot.
         if slot.is_grantable(word) {
-            let Some(won) = self.win_slot(found, since, request.ticks) else {
+            let Some(won) = self.win_slot(found, time, request.ticks) else {
                 return Decision::Undecided;
             };
             tally.add(Counter::Grant, 1);
@@ -113,9 +113,9 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let Some(holder) = slot.recorded_holder(word.stamp()) else { return Decision::Undecided };
 
         // 2. Reject the request if the lease has not expired. That stores nothing, so a second load confirms it.
-        if since <= word.tick() {
+        if time <= word.tick() {
             let token = slot::token(slot.identity(), word.stamp());
-            let ticks = past(word.tick()) - since;
+            let ticks = past(word.tick()) - time;
             if !slot.is_still(word) {
                 return Decision::Undecided;
             }
@@ -128,37 +128,37 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             return Decision::Undecided;
         }
         debug_assert!(
-            word.is_reclaimable(since),
+            word.is_reclaimable(time),
             "only sessions are far, and their expiries are reported"
         );
-        let Some(won) = self.win_slot(found, since, request.ticks) else {
+        let Some(won) = self.win_slot(found, time, request.ticks) else {
             return Decision::Undecided;
         };
         tally.add(Counter::Grant, 1);
         tally.add(Counter::Expiration, 1);
-        self.stripes.measure(Measure::ExpirationDelay, || since - word.tick());
+        self.stripes.measure(Measure::ExpirationDelay, || time - word.tick());
         Decision::Granted(self.finish_grant(found, hash, won, request))
     }
 
-    /// Makes one CAS from a slot's word to a lease that begins at `since`, and schedules its expiry. Returns `None` if
+    /// Makes one CAS from a slot's word to a lease that begins at `time`, and schedules its expiry. Returns `None` if
     /// the word has changed or has the last stamp, or if the page is too old for the deadline.
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn win_slot(
         &self,
         found: SlotRef<'_, K>,
-        since: u64,
+        time: u64,
         ticks: u64,
     ) -> Option<NewGrant> {
         let SlotRef { page, slot, word, .. } = found;
         // Both are below 2^63.
-        let deadline = since + ticks;
+        let deadline = time + ticks;
         if !page.try_raise_top(deadline) {
             return None;
         }
         let granted = word.granted_if_stamp_left(deadline)?;
         slot.transition(word, granted).ok()?;
         self.schedule_expiration(page, deadline);
-        Some(NewGrant { granted, since })
+        Some(NewGrant { granted, time })
     }
 
     /// Counts a rejection and makes its error. Inlined, so that the error is made where it is returned.
@@ -222,9 +222,9 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             if word.stamp() != stamp || !word.is_leased() {
                 return;
             }
-            let since = page.time(ctx.now).min(word.tick());
+            let last_use = page.time(ctx.now).min(word.tick());
             // It is not reported, as no caller had it.
-            if slot.transition(word, word.vacated(since, Cause::Revoked)).is_ok() {
+            if slot.transition(word, word.vacated(last_use, Cause::Revoked)).is_ok() {
                 return self.stripes.add(Counter::Revocation, 1);
             }
         }
@@ -285,13 +285,13 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         if word.is_waited() && !word.is_frozen() {
             return self.attempt_waited(found, hash, request, pinned);
         }
-        let Some((mut since, mut deadline)) = self.term_in(page, hash, request, pinned) else {
+        let Some((mut time, mut deadline)) = self.term_in(page, hash, request, pinned) else {
             return Attempt::Again;
         };
         loop {
             // 1. Decide by the word.
             let recorded = slot.is_recording_over(word);
-            let (mut next, ended, is_granted) = match word.acquire(since, deadline, recorded) {
+            let (mut next, ended, is_granted) = match word.acquire(time, deadline, recorded) {
                 AcquireStep::Grant { next, ended } => {
                     page.raise_top(deadline);
                     (next, ended, true)
@@ -314,7 +314,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 let Some(term) = self.term_in(page, hash, request, pinned) else {
                     return Attempt::Again;
                 };
-                (since, deadline) = term;
+                (time, deadline) = term;
                 if is_granted {
                     page.raise_top(deadline);
                     next = next.renewed(deadline);
@@ -327,7 +327,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             }
             self.count_grant(ended, is_granted);
             if ended == Some(Cause::Expired) {
-                self.stripes.measure(Measure::ExpirationDelay, || since - word.tick());
+                self.stripes.measure(Measure::ExpirationDelay, || time - word.tick());
             }
             // 4. Finish the grant, and then report the end.
             let now = request.now;
@@ -336,7 +336,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 return Attempt::Again;
             }
             self.schedule_expiration(page, deadline);
-            let won = NewGrant { granted: next, since };
+            let won = NewGrant { granted: next, time };
             return Attempt::Granted(self.finish_grant(*found, hash, won, request));
         }
     }
@@ -351,13 +351,13 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         request: Request,
         pinned: &Pinned,
     ) -> Option<(u64, u64)> {
-        let since = page.time(request.now);
-        let deadline = since.saturating_add(request.ticks);
+        let time = page.time(request.now);
+        let deadline = time.saturating_add(request.ticks);
         if deadline > DEADLINE_MAX {
             self.shard(hash).replace_page(page, &self.ctx(request.now, pinned));
             return None;
         }
-        Some((since, deadline))
+        Some((time, deadline))
     }
 
     /// Counts a grant, if there was one, and the end of the lease that was in the slot.

@@ -247,7 +247,7 @@ impl<K: Key> Shard<K> {
         if slot.transition(word, granted).is_err() {
             return LockedOutcome::Moved;
         }
-        let won = NewGrant { granted: granted.unwaited(), since: time };
+        let won = NewGrant { granted: granted.unwaited(), time };
         LockedOutcome::Granted(self.grant_first(&mut queues, found, first, won, ctx))
     }
 

@@ -78,9 +78,9 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         {
             return None;
         }
-        let since = page.time_ahead(request.now)?;
+        let time = page.time_ahead(request.now)?;
         // Both are below 2^63.
-        let deadline = since + request.ticks;
+        let deadline = time + request.ticks;
         if !page.try_raise_top(deadline) {
             return None;
         }
@@ -93,7 +93,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let (index, expected) = unused;
         // SAFETY: the index is from a probe of the page.
         let slot = unsafe { page.slot_at(index) };
-        let claimed = expected.claimed(since)?;
+        let claimed = expected.claimed(time)?;
         slot.try_claim(expected, claimed).ok()?;
         // SAFETY: this thread has just claimed the slot, and a free slot has no key.
         unsafe { slot.write_key(identity, owned) };
@@ -111,14 +111,14 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let is_granted = slot.transition(claimed, granted).is_ok();
         page.clear_announcement(seen.announce(index));
         // The sweeper ends the lease, or evicts the key if that is idle before.
-        self.schedule_expiration(page, deadline.min(since + 2 * self.limits.retention));
+        self.schedule_expiration(page, deadline.min(time + 2 * self.limits.retention));
         self.admission.record_insertion(hash, request.now);
         if !is_granted {
             return None;
         }
         peek.count(Counter::Grant);
         let found = SlotRef { page, slot, index, word: claimed };
-        Some(self.finish_grant(found, hash, NewGrant { granted, since }, request))
+        Some(self.finish_grant(found, hash, NewGrant { granted, time }, request))
     }
 
     /// Goes on with a claim whose announcement has failed. The caller's peek protects the page as a pin would.

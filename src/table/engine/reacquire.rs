@@ -91,7 +91,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             request.now = self.clock.now().max(request.now);
         }
         // 3. Replace the lease with one CAS. Unlike a grant in `attempt`, this keeps the waited bit.
-        let Some((since, deadline)) = self.term_in(page, hash, request, pinned) else {
+        let Some((time, deadline)) = self.term_in(page, hash, request, pinned) else {
             return Attempt::Again;
         };
         page.raise_top(deadline);
@@ -107,7 +107,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         self.events.report_late(&mut report, old_lease, now, pinned);
         // 5. Finish the grant, and then emit the report.
         let _report = PendingReport { ended: report, events: &self.events, now, pinned };
-        let won = NewGrant { granted: granted.unwaited(), since };
+        let won = NewGrant { granted: granted.unwaited(), time };
         Attempt::Granted(self.finish_grant(*found, hash, won, request))
     }
 }

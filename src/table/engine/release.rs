@@ -65,15 +65,15 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let Some(peek) = self.begin_peek(page) else { return false };
         let word = handle.word();
         // Relaxed: it only says how recently the resource was used; `Handle::word` has acquired it.
-        let since = handle.since.load(Ordering::Relaxed);
-        let released = word.released(since);
+        let last_use = handle.last_use.load(Ordering::Relaxed);
+        let released = word.released(last_use);
         // The slot still has the handle's word, so the lease has no waiters, and its page is not frozen.
         let is_released = slot.word() == word
             // The word is not that of another key, in a later life of the page.
             && handle.is_in(slot)
             // The page is no draft (invariants P4 and P7). If another thread updates the handle meanwhile, the slot and
             // the word may be of two pages, and a copy of the lease in a draft could have this very word.
-            && page.is_of_life(since)
+            && page.is_of_life(last_use)
             && is_unreported_and_in_term(released, word)
             // The CAS confirms all of the above.
             && slot.transition(word, released).is_ok();

@@ -24,7 +24,7 @@ const REPORTED: u64 = TICK_MAX;
 pub(crate) struct Handle {
     /// The slot in which the lease was found last.
     ///
-    /// `at`, `word` and `since` change when the lease's page is replaced. Another thread may read them in between, one
+    /// `at`, `word` and `last_use` change when the lease's page is replaced. Another thread may read them in between, one
     /// by one. That does no harm: a slot that has the word and the identity has the lease.
     at: AtomicSlotPtr<()>,
     /// The word of the lease when it was granted, renewed or found last, without the waited bit. So if others wait, the
@@ -34,7 +34,7 @@ pub(crate) struct Handle {
     word: AtomicU64,
     /// The page's time when the lease was granted, renewed or found in another page last. A release stores it in the
     /// vacant word. [`REPORTED`] takes the place of the time if the release must be reported.
-    pub(crate) since: AtomicU64,
+    pub(crate) last_use: AtomicU64,
     /// The identity of the slot's key. It could be computed from `id`, but that takes longer than a load.
     identity: u64,
     pub(crate) id: GrantId,
@@ -68,7 +68,7 @@ impl Handle {
             id: GrantId { hash, token, holder },
             identity,
             word: AtomicU64::new(won.granted.bits()),
-            since: AtomicU64::new(if is_reported { REPORTED } else { won.since }),
+            last_use: AtomicU64::new(if is_reported { REPORTED } else { won.time }),
         }
     }
 
@@ -92,8 +92,8 @@ impl Handle {
     #[inline(always)]
     fn note_use(&self, time: u64) {
         // Relaxed, both: it only says how recently the resource was used.
-        if self.since.load(Ordering::Relaxed) != REPORTED {
-            self.since.store(time, Ordering::Relaxed);
+        if self.last_use.load(Ordering::Relaxed) != REPORTED {
+            self.last_use.store(time, Ordering::Relaxed);
         }
     }
 
@@ -173,5 +173,5 @@ pub(crate) struct NewGrant {
     /// The word that the exchange stored, without the waited bit.
     pub(crate) granted: Word,
     /// The page's time at the grant.
-    pub(crate) since: u64,
+    pub(crate) time: u64,
 }

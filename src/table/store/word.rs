@@ -382,28 +382,28 @@ impl Word {
         self.keep_waited(Self::new(self.tick().min(until), self.stamp(), State::Closing))
     }
 
-    /// Ends a lease (any leased state `→ Vacant`). `since` is when the resource was last known to be in use.
+    /// Ends a lease (any leased state `→ Vacant`). `last_use` is when the resource was last known to be in use.
     #[inline]
-    pub(crate) fn vacated(self, since: u64, cause: Cause) -> Self {
+    pub(crate) fn vacated(self, last_use: u64, cause: Cause) -> Self {
         debug_assert!(self.is_leased());
-        Self::vacant(since, self.stamp(), cause)
+        Self::vacant(last_use, self.stamp(), cause)
     }
 
     /// Ends a lease by a release, as [`vacated`](Self::vacated) does.
     #[inline]
-    pub(crate) fn released(self, since: u64) -> Self {
-        Self::vacant(since, self.stamp(), Cause::Released)
+    pub(crate) fn released(self, last_use: u64) -> Self {
+        Self::vacant(last_use, self.stamp(), Cause::Released)
     }
 
     /// Buries the slot (any published state `→` dead): it is not granted again. `ended` is how the lease ends that is
     /// in the word; `None` if there is none.
     pub(crate) fn buried(self, now: u64, ended: Option<Cause>) -> Self {
-        let (since, cause) = match ended {
+        let (last_use, cause) = match ended {
             Some(ended) => (self.tick().min(now), ended),
             // The word was vacant: how its last lease ended stays as it is.
             None => (self.tick(), self.cause()),
         };
-        Self::vacant(since, STAMP_MAX, cause)
+        Self::vacant(last_use, STAMP_MAX, cause)
     }
 
     /// Sets the frozen bit: the word does not change any more, and its lease goes on in a copy of the page.

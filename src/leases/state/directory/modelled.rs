@@ -2,21 +2,21 @@
 
 use core::ptr::NonNull;
 
-use super::Directory;
+use super::RosterDirectory;
 use crate::id::HolderId;
 use crate::sync::hazard::domain::Domain;
 
 /// A directory with one roster.
 #[allow(missing_debug_implementations, reason = "only models use it")]
 pub struct DirectoryModel {
-    directory: Directory,
+    directory: RosterDirectory,
     hazards: Domain,
     id: HolderId,
 }
 
 impl Default for DirectoryModel {
     fn default() -> Self {
-        let directory = Directory::default();
+        let directory = RosterDirectory::default();
         let id = directory.claim(0).publish(NonNull::dangling());
         Self { directory, hazards: Domain::new(), id }
     }
