@@ -1,17 +1,8 @@
 //! A lease by value.
 
-use core::hash::BuildHasher;
-
-use crate::clock::Clock;
-use crate::error::Lost;
 use crate::id::{HolderId, TableId, Token};
-use crate::key::Key;
-use crate::table::engine::state::Engine;
-use crate::table::events::ended::EndCause;
-use crate::table::store::handle::{GrantId, Handle, NewGrant};
+use crate::table::store::handle::GrantId;
 use crate::table::store::hash::Hash;
-use crate::table::store::slot_ref::{SlotPtr, SlotRef};
-use crate::table::store::word::State;
 
 /// A lease as a plain value. It is `Copy` and borrows nothing, so it can be sent through a queue or stored in a struct.
 ///
@@ -86,42 +77,5 @@ impl core::fmt::Debug for Grant {
             .field("token", &self.token)
             .field("holder", &self.holder)
             .finish_non_exhaustive()
-    }
-}
-
-impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
-    pub(crate) fn grant_of(&self, handle: &Handle) -> Grant {
-        Grant::new(self.id, handle.id())
-    }
-
-    pub(crate) fn handle_of(&self, grant: Grant) -> Result<Handle, Lost> {
-        if grant.table() != self.id {
-            return Err(Lost::Gone);
-        }
-        let id = grant.id();
-        let pinned = self.pin();
-        loop {
-            let now = self.clock.now();
-            let ctx = self.ctx(now, &pinned);
-            self.check_slow(id, None)?;
-            let found = self.shard(id.hash).find_identity(id.hash, id.identity(), &ctx);
-            let SlotRef { page, index, word, .. } = found.ok_or(Lost::Gone)?;
-            // The lease may have ended since the check: a handle must not take up what came after it.
-            let is_live = matches!(word.state(), State::Held | State::Closing);
-            if is_live && word.stamp() == id.stamp() {
-                // No later than the deadline, though the clock may have stepped back since (invariant P10).
-                let won =
-                    NewGrant { granted: word.unwaited(), time: page.time(now).min(word.tick()) };
-                let known = (id.hash, id.identity());
-                let is_reported = self.events.emits(EndCause::Released);
-                return Ok(Handle::new(
-                    SlotPtr::new(page, index),
-                    known,
-                    id.holder,
-                    won,
-                    is_reported,
-                ));
-            }
-        }
     }
 }

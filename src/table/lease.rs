@@ -122,7 +122,7 @@ impl<'t, K: Key, S: BuildHasher, C: Clock> LeaseGuard<'t, K, S, C> {
     #[inline]
     pub fn into_grant(self) -> Grant {
         let (engine, handle) = self.into_parts();
-        engine.grant_of(&handle)
+        Grant::new(engine.id, handle.id())
     }
 }
 

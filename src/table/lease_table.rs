@@ -455,7 +455,8 @@ impl<'t, K: Key, S: BuildHasher, C: Clock> LeaseGuard<'t, K, S, C> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn from_grant(table: &'t LeaseTable<K, S, C>, grant: Grant) -> Result<Self, Lost> {
-        Ok(Self::new(table.engine(), table.engine().handle_of(grant)?))
+        table.expect_own(grant)?;
+        Ok(Self::new(table.engine(), table.engine().handle_of(grant.id())?))
     }
 }
 

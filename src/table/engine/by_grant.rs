@@ -1,4 +1,4 @@
-//! Checking, renewing and releasing by a [`Grant`](crate::table::Grant).
+//! Checking, renewing and releasing by a [`Grant`](crate::table::Grant), and making a handle from one.
 //!
 //! A grant has no pointer to its slot, so a peek searches the page for its identity. That decides only for a valid
 //! lease. Everything else takes the slow paths of a [handle](super::hold).
@@ -12,8 +12,9 @@ use crate::error::{Lost, RenewError};
 use crate::key::Key;
 use crate::table::engine::state::Engine;
 use crate::table::events::ended::EndCause;
-use crate::table::store::handle::GrantId;
-use crate::table::store::slot_ref::SlotRef;
+use crate::table::store::handle::{GrantId, Handle, NewGrant};
+use crate::table::store::slot_ref::{SlotPtr, SlotRef};
+use crate::table::store::word::State;
 
 /// A lease that appears to be valid. A CAS or a second load of its word must confirm that (invariant P4).
 struct PeekedLease<'a, K> {
@@ -48,6 +49,30 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     #[inline]
     pub(crate) fn release_by_grant(&self, id: GrantId) -> Result<(), Lost> {
         self.release_peeked(id).map_or_else(|| self.release_slow(id, None), Ok)
+    }
+
+    /// Makes a handle for the lease of a grant, or returns why that lease has ended.
+    pub(crate) fn handle_of(&self, id: GrantId) -> Result<Handle, Lost> {
+        let pinned = self.pin();
+        loop {
+            let now = self.clock.now();
+            let ctx = self.ctx(now, &pinned);
+            self.check_slow(id, None)?;
+            // The check does not return the slot, so search again.
+            let found = self.shard(id.hash).find_identity(id.hash, id.identity(), &ctx);
+            let SlotRef { page, index, word, .. } = found.ok_or(Lost::Gone)?;
+            let is_live = matches!(word.state(), State::Held | State::Closing);
+            if !is_live || word.stamp() != id.stamp() {
+                // The lease has ended since the check, and the slot may have a later one. The next check returns the cause.
+                continue;
+            }
+            // No later than the deadline, though the clock may have stepped back since (invariant P10).
+            let time = page.time(now).min(word.tick());
+            let won = NewGrant { granted: word.unwaited(), time };
+            let known = (id.hash, id.identity());
+            let is_reported = self.events.emits(EndCause::Released);
+            return Ok(Handle::new(SlotPtr::new(page, index), known, id.holder, won, is_reported));
+        }
     }
 
     /// Finds the lease of a grant without a pin, if it is valid and not being revoked.
