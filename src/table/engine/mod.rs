@@ -21,9 +21,21 @@
 //! | **draft** | a page that a replacement is still filling, and may discard |
 //! | **floor** | the first tick of a page's current life, above all ticks of its earlier lives |
 //! | to **bury** a slot | to mark it dead, so that its key moves to a new slot |
-//! | **P4** | the invariant that what a peek reads counts only after a CAS or a second load of the word |
-//! | **P7** | the invariant that no operation acts on a draft |
-//! | **P8** | the invariant that only one thread at a time may be about to store a slot's holder |
+//!
+//! Comments cite the protocol's invariants by number. The calls below rely on these:
+//!
+//! | | Invariant |
+//! |---|---|
+//! | **P1** | A slot's word and its page's time decide what becomes of a lease. |
+//! | **P2** | Between two restarts of a page, a slot's word never repeats, so a CAS has no ABA problem. |
+//! | **P4** | What a peek reads counts only after a CAS or a second load of the word. |
+//! | **P5** | A key has at most one living slot in the pages that are not frozen. |
+//! | **P7** | No operation acts on a draft. |
+//! | **P8** | Only one thread at a time may be about to store a slot's holder. |
+//! | **P9** | The tokens of a key increase. |
+//! | **P10** | A page's `top` is raised before a word gets a later tick. The floor of its next life is above `top`. |
+//! | **P12** | A page is scheduled for the sweeper no later than its first expiry. |
+//! | **P14** | A lease with waiters has the waited bit, and ends only under the lock of the queues. |
 //!
 //! # A grant, a rejection or a takeover
 //!
