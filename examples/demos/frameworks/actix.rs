@@ -82,8 +82,9 @@ impl Handler<Deposit> for Account {
 
 async fn deposit(lease: Option<&mut Lease>, ledger: &Ledger, amount: u64) -> Result<u64, Error> {
     let lease = lease.ok_or("the actor has no lease")?;
+    let connection = lease.renew_until(ledger.connect()).await?;
     let token = lease.renew()?;
-    Ok(lease.run(async |_| ledger.deposit(token, amount).await).await??)
+    Ok(lease.run(async |_| connection.deposit(token, amount).await).await??)
 }
 
 fn main() -> Result<(), Error> {

@@ -1,6 +1,7 @@
-//! A stand-in for a database row that checks fencing tokens. A request to it can be slow, get stuck, or panic.
+//! A stand-in for a database row that checks fencing tokens. A request to it can wait for a connection, be slow, get
+//! stuck, or panic.
 
-use leasehold::{Fenced, StaleToken, Token};
+use leasehold::{AcquireError, Fenced, Holder, StaleToken, Token};
 use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::Notify;
 
@@ -17,8 +18,13 @@ struct State {
     resumed: Notify,
 }
 
+/// A connection from the database's pool.
+pub(crate) struct Connection<'a>(&'a State);
+
 /// What happens to a request.
 pub(crate) enum Fault {
+    /// It gets no connection until [`Ledger::resume`].
+    Queue,
     /// It gets stuck on its way, so that its caller hangs.
     Hang,
     /// It waits for [`Ledger::resume`].
@@ -26,9 +32,9 @@ pub(crate) enum Fault {
     Panic,
 }
 
-impl Ledger {
+impl Connection<'_> {
     /// Adds to the balance, and returns the new one.
-    pub(crate) async fn deposit(&self, token: Token, amount: u64) -> Result<u64, StaleToken> {
+    pub(crate) async fn deposit(self, token: Token, amount: u64) -> Result<u64, StaleToken> {
         let fault = self.0.next_fault.lock().unwrap().take();
         match fault {
             Some(Fault::Hang) => {
@@ -41,12 +47,24 @@ impl Ledger {
             }
             // Unlike `panic!`, this prints nothing.
             Some(Fault::Panic) => std::panic::resume_unwind(Box::new("the driver crashes")),
-            None => {}
+            Some(Fault::Queue) | None => {}
         }
         self.0.balance.write(token, |balance| {
             *balance += amount;
             *balance
         })
+    }
+}
+
+impl Ledger {
+    /// Waits for a free connection.
+    pub(crate) async fn connect(&self) -> Connection<'_> {
+        let fault = self.0.next_fault.lock().unwrap().take_if(|it| matches!(it, Fault::Queue));
+        if fault.is_some() {
+            self.0.paused.notify_one();
+            self.0.resumed.notified().await;
+        }
+        Connection(&self.0)
     }
 
     /// Sets the fault of the next request.
@@ -64,9 +82,18 @@ impl Ledger {
         self.0.resumed.notify_one();
     }
 
+    /// Waits until a request has paused, and resumes it once a lease that `holder` acquires after that has expired.
+    pub(crate) async fn resume_after_a_term(&self, holder: &Holder) -> Result<(), AcquireError> {
+        self.paused().await;
+        let timer = holder.acquire("timer").await?;
+        timer.ended().await;
+        self.resume();
+        Ok(())
+    }
+
     /// Lets the stuck request arrive. Cancelling its caller has not withdrawn it.
     pub(crate) async fn deliver_late(&self) -> Result<u64, StaleToken> {
         let &(token, amount) = self.0.stuck.get().expect("a request is stuck");
-        self.deposit(token, amount).await
+        self.connect().await.deposit(token, amount).await
     }
 }

@@ -46,8 +46,9 @@ impl Actor for Account {
         let Request::Deposit(amount, reply) = request;
         let mut lease = self.lease.lock().await;
         let lease = lease.as_mut().expect("the actor is running");
+        let connection = lease.renew_until(self.ledger.connect()).await?;
         let token = lease.renew()?;
-        let balance = lease.run(async |_| self.ledger.deposit(token, amount).await).await??;
+        let balance = lease.run(async |_| connection.deposit(token, amount).await).await??;
         let _ = reply.send(balance); // The caller may have gone.
         lease.renew_for(Duration::MAX)?;
         Ok(())

@@ -13,6 +13,7 @@ use tokio::time::sleep;
 pub(crate) async fn all() -> Result<(), Error> {
     run_checks![
         a_standby_replaces_a_hung_actor().await,
+        an_actor_that_queues_for_a_connection_keeps_its_lease().await,
         a_handler_is_called_between_two_messages(Feed::Notify).await,
         a_handler_is_called_between_two_messages(Feed::Timer).await,
         a_handler_is_called_between_two_messages(Feed::MessageStream).await,
@@ -119,7 +120,8 @@ impl Account {
     fn deposit_now(&mut self, amount: u64) {
         let lease = self.lease.as_mut().expect("a synchronous handler finds the lease");
         let token = lease.renew().unwrap();
-        self.ledger.deposit(token, amount).now_or_never().unwrap().unwrap();
+        let connection = self.ledger.connect().now_or_never().unwrap();
+        connection.deposit(token, amount).now_or_never().unwrap().unwrap();
         lease.renew_for(Duration::MAX).unwrap();
     }
 }
@@ -224,4 +226,15 @@ async fn stopping_the_arbiter_frees_the_key() -> Result<(), Error> {
     arbiter.stop();
     assert_eq!(next.start().send(Deposit(1)).await??, 2);
     Ok(())
+}
+
+async fn an_actor_that_queues_for_a_connection_keeps_its_lease() -> Result<(), Error> {
+    let holder = Leases::new().holder("node 1", Duration::from_secs(2));
+    let ledger = Ledger::default();
+    let account = account(&holder, "cash", &ledger).start();
+    ledger.inject(Fault::Queue);
+    let reply = account.send(Deposit(1));
+    let (reply, resumed) = tokio::join!(reply, ledger.resume_after_a_term(&holder));
+    assert_eq!(reply??, 1);
+    Ok(resumed?)
 }

@@ -15,6 +15,7 @@ use std::time::Duration;
 pub(crate) async fn all() -> Result<(), Error> {
     run_checks![
         a_standby_replaces_a_hung_actor().await,
+        an_actor_that_queues_for_a_connection_keeps_its_lease().await,
         a_revoked_idle_actor_stops(OnPanic::Stop).await,
         a_revoked_idle_actor_stops(OnPanic::Continue).await,
         a_revoked_handler_replies_and_then_stops(OnPanic::Stop).await,
@@ -78,7 +79,7 @@ impl Message<StreamMessage<Deposit, (), ()>> for Account {
     ) -> Self::Reply {
         if let StreamMessage::Next(Deposit(amount)) = message {
             let token = self.lease.as_mut().expect("the actor is running").renew()?;
-            self.ledger.deposit(token, amount).await?;
+            self.ledger.connect().await.deposit(token, amount).await?;
         }
         Ok(())
     }
@@ -182,4 +183,15 @@ async fn a_stream_feeds_the_actor() -> Result<(), Error> {
     assert!(feeder.await?.is_ok());
     assert_eq!(deposit(&account, 0).await?, 500);
     Ok(())
+}
+
+async fn an_actor_that_queues_for_a_connection_keeps_its_lease() -> Result<(), Error> {
+    let holder = Leases::new().holder("node 1", Duration::from_secs(2));
+    let ledger = Ledger::default();
+    let account = Account::spawn((holder.clone(), "cash", ledger.clone()));
+    ledger.inject(Fault::Queue);
+    let reply = deposit(&account, 1);
+    let (reply, resumed) = tokio::join!(reply, ledger.resume_after_a_term(&holder));
+    assert_eq!(reply?, 1);
+    Ok(resumed?)
 }

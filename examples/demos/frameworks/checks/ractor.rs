@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 pub(crate) async fn all() -> Result<(), Error> {
     run_checks![
         a_standby_replaces_a_hung_actor().await,
+        an_actor_that_queues_for_a_connection_keeps_its_lease().await,
         a_supervisor_restarts_and_calls_its_child(End::KillWhileIdle).await,
         a_supervisor_restarts_and_calls_its_child(End::KillInHandler).await,
         a_supervisor_restarts_and_calls_its_child(End::Stop).await,
@@ -172,4 +173,15 @@ async fn a_revoked_handler_replies_and_then_stops() -> Result<(), Error> {
     assert!(queued.await.is_err(), "no new work starts");
     revoked.await?;
     Ok(account.wait(None).await?)
+}
+
+async fn an_actor_that_queues_for_a_connection_keeps_its_lease() -> Result<(), Error> {
+    let holder = Leases::new().holder("node 1", Duration::from_secs(2));
+    let ledger = Ledger::default();
+    let account = start(&holder, "cash", &ledger).await?;
+    ledger.inject(Fault::Queue);
+    let reply = send(&account, 1)?;
+    let (reply, resumed) = tokio::join!(reply, ledger.resume_after_a_term(&holder));
+    assert_eq!(reply?, 1);
+    Ok(resumed?)
 }
