@@ -41,12 +41,15 @@ pub(crate) async fn pay(
 
 pub(crate) async fn pay_once(app: &App, key: &str, order: &str) -> Result<String, StatusCode> {
     let reservation = reserve(app, key, order)?;
-    let call = app.payments.run(key, async |_lease| {
+    let call = app.payments.run(key, async |lease| {
         // Check inside the fill. Outside it, another fill could finish between the check and `run`.
         if let Some(response) = reservation.response() {
             return Ok(response);
         }
-        let mine = app.bank.call(key, order).await.map_err(|error| match error {
+        // Time in the pool's queue is not a hang, so no duplicate should take over meanwhile.
+        let bank = lease.renew_until(app.bank.connect()).await;
+        let bank = bank.map_err(|_| StatusCode::GATEWAY_TIMEOUT)?;
+        let mine = bank.call(key, order).await.map_err(|error| match error {
             ProviderError::Unavailable => StatusCode::BAD_GATEWAY,
             ProviderError::Rejected => StatusCode::PAYMENT_REQUIRED,
         })?;

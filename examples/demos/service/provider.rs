@@ -2,10 +2,23 @@
 
 use std::error::Error;
 use std::fmt;
-use tokio::sync::{mpsc, oneshot};
+use std::sync::Arc;
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
+
+/// The size of a provider's connection pool.
+pub(crate) const CONNECTIONS: usize = 64;
 
 #[derive(Clone)]
-pub(crate) struct Provider(mpsc::Sender<Call>);
+pub(crate) struct Provider {
+    calls: mpsc::Sender<Call>,
+    pool: Arc<Semaphore>,
+}
+
+/// A connection from a provider's pool.
+pub(crate) struct Connection<'a> {
+    calls: &'a mpsc::Sender<Call>,
+    _permit: SemaphorePermit<'a>,
+}
 
 #[derive(Debug)]
 pub(crate) enum ProviderError {
@@ -28,8 +41,9 @@ pub(crate) struct Calls(mpsc::Receiver<Call>);
 impl Provider {
     /// Returns a provider and its calls. Whoever has those decides when and how each call ends.
     pub(crate) fn scripted() -> (Self, Calls) {
-        let (sender, receiver) = mpsc::channel(64);
-        (Self(sender), Calls(receiver))
+        let (calls, receiver) = mpsc::channel(CONNECTIONS);
+        let pool = Arc::new(Semaphore::new(CONNECTIONS));
+        (Self { calls, pool }, Calls(receiver))
     }
 
     /// Returns a provider that prints each call, and responds with its number.
@@ -46,11 +60,19 @@ impl Provider {
         provider
     }
 
+    /// Waits for a free connection.
+    pub(crate) async fn connect(&self) -> Connection<'_> {
+        let permit = self.pool.acquire().await.expect("the pool is never closed");
+        Connection { calls: &self.calls, _permit: permit }
+    }
+}
+
+impl Connection<'_> {
     /// Sends a request. A real provider would use `key` to recognise a repeated one.
-    pub(crate) async fn call(&self, key: &str, text: &str) -> Result<String, ProviderError> {
+    pub(crate) async fn call(self, key: &str, text: &str) -> Result<String, ProviderError> {
         let (response, responded) = oneshot::channel();
         let call = Call { key: key.to_owned(), text: text.to_owned(), response };
-        self.0.send(call).await.map_err(|_| ProviderError::Unavailable)?;
+        self.calls.send(call).await.map_err(|_| ProviderError::Unavailable)?;
         responded.await.expect("a check makes this caller panic")
     }
 }

@@ -24,7 +24,8 @@ pub(crate) fn queue_receipt(app: &App, key: &str, text: &str) {
 }
 
 async fn send_receipt(mail: Provider, job: Job<String>) -> Result<(), BoxError> {
-    match mail.call(job.key(), job.item()).await {
+    let connection = job.renew_until(mail.connect()).await?; // Time in this queue is not a hang.
+    match connection.call(job.key(), job.item()).await {
         Ok(_) => Ok(()),
         Err(error @ ProviderError::Unavailable) => Err(error.into()),
         Err(error @ ProviderError::Rejected) => Err(Permanent::new(error).into()),

@@ -7,9 +7,10 @@ mod requests;
 mod streams;
 
 use crate::payments::pay_once;
-use crate::provider::Provider;
+use crate::provider::{CONNECTIONS, Connection, Provider};
 use crate::{App, Config};
 use axum::http::StatusCode;
+use futures_util::future::join_all;
 use leasehold::claims::Claims;
 use leasehold::{Flights, Leases, Sessions};
 use std::sync::Arc;
@@ -26,6 +27,10 @@ fn app_on_tokio(config: Config, bank: Provider, mail: Provider) -> App {
         bank,
         mail,
     }
+}
+
+async fn take_all_connections(provider: &Provider) -> Vec<Connection<'_>> {
+    join_all((0..CONNECTIONS).map(|_| provider.connect())).await
 }
 
 fn spawn_payment(

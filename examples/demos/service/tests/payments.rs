@@ -1,6 +1,6 @@
 //! Duplicates, takeovers, and room in the store of responses.
 
-use super::{app_on_tokio, spawn_payment};
+use super::{app_on_tokio, spawn_payment, take_all_connections};
 use crate::payments::pay_once;
 use crate::provider::{Calls, Provider, ProviderError};
 use crate::{App, Config, DAY};
@@ -161,4 +161,21 @@ async fn a_key_is_bound_to_its_order_while_the_payment_runs() {
     call.succeed("paid");
     assert_eq!(tea.await.unwrap().as_deref(), Ok("paid"));
     assert_eq!(coffee.await.unwrap(), Err(StatusCode::UNPROCESSABLE_ENTITY));
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_duplicate_takes_over_from_a_payment_that_queues_for_a_connection() {
+    let (app, mut bank) = app_with_room_for_one();
+    let busy = take_all_connections(&app.bank).await;
+    let duplicates = [(); 3].map(|()| spawn_payment(&app, "7/a", "tea"));
+    sleep(app.config.payment_term * 3).await;
+    drop(busy);
+
+    let call = bank.next().await;
+    sleep(Duration::from_secs(1)).await;
+    assert!(bank.is_empty(), "the bank was called again");
+    call.succeed("paid");
+    for duplicate in duplicates {
+        assert_eq!(duplicate.await.unwrap().as_deref(), Ok("paid"));
+    }
 }

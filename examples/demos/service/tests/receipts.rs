@@ -1,6 +1,6 @@
 //! Every charge gets its receipt.
 
-use super::{app_on_tokio, spawn_payment};
+use super::{app_on_tokio, spawn_payment, take_all_connections};
 use crate::payments::pay_once;
 use crate::provider::{Provider, ProviderError};
 use crate::receipts::{queue_receipt, start_mailer};
@@ -88,4 +88,19 @@ async fn a_key_that_is_reused_after_its_expiry_gets_another_receipt() {
     sleep(DAY * 2).await;
     pay_once(&app, "7/a", "coffee").await.unwrap();
     assert_eq!(app.receipts.stats().ready, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_receipt_that_queues_for_a_connection_loses_no_attempt() {
+    let app =
+        app_on_tokio(Config::default(), Provider::printing("bank"), Provider::printing("mail"));
+    let busy = take_all_connections(&app.mail).await;
+    let mailer = start_mailer(&app).unwrap();
+    queue_receipt(&app, "7/a", "paid");
+    app.receipts.close();
+    sleep(app.config.job_term * 3).await;
+    drop(busy);
+
+    let summary = mailer.await.unwrap();
+    assert_eq!((summary.finished, summary.failed), (1, 0));
 }
