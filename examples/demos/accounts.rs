@@ -19,6 +19,8 @@ const ACCOUNTS: u32 = 1000;
 const CLIENTS: u32 = 20;
 const DEPOSITS: u32 = 500;
 const TERM: Duration = Duration::from_secs(2);
+const MAX_ATTEMPTS: u32 = 10;
+const BACKOFF: Duration = Duration::from_millis(10);
 /// The number of the message whose handler hangs.
 const HANGS_AT: usize = 7_500;
 
@@ -124,17 +126,24 @@ fn start(
     (node, supervisor)
 }
 
-async fn deposit(client: u32, registry: Registry<u32, ActorRef<Account>>) {
-    for number in 0..DEPOSITS {
-        let account = (client * 7919 + number * 104_729) % ACCOUNTS;
-        loop {
-            let owner = registry.find(account).await.expect("the registry is open");
-            if owner.value().ask(Deposit(1)).await.is_ok() {
-                break;
-            }
-            // The actor has crashed, hung or lost its account, and made no deposit: ask the next one.
+/// Makes a deposit. If the actor crashes, hangs or loses its account, it has made none, so this asks the next one.
+async fn deposit(registry: &Registry<u32, ActorRef<Account>>, account: u32) -> Result<(), Error> {
+    for attempt in 0..MAX_ATTEMPTS {
+        // The account has no owner for good if its supervisor has given up.
+        let owner = timeout(TERM * 10, registry.find(account)).await??;
+        if owner.value().ask(Deposit(1)).await.is_ok() {
+            return Ok(());
         }
+        sleep(BACKOFF * 2_u32.pow(attempt)).await;
     }
+    Err(format!("account {account} has failed {MAX_ATTEMPTS} times").into())
+}
+
+async fn run_client(client: u32, registry: Registry<u32, ActorRef<Account>>) -> Result<(), Error> {
+    for number in 0..DEPOSITS {
+        deposit(&registry, (client * 7919 + number * 104_729) % ACCOUNTS).await?;
+    }
+    Ok(())
 }
 
 #[tokio::main]
@@ -144,7 +153,7 @@ async fn main() -> Result<(), Error> {
     let (balances, registry) = (LeasedMap::new(&leases), Registry::from(leases));
     let (first, _supervisor) = start("node 1", &registry, &balances);
     let clients: Vec<_> =
-        (0..CLIENTS).map(|client| tokio::spawn(deposit(client, registry.clone()))).collect();
+        (0..CLIENTS).map(|client| tokio::spawn(run_client(client, registry.clone()))).collect();
 
     while MESSAGES.load(Relaxed) < (CLIENTS * DEPOSITS / 2) as usize {
         sleep(Duration::from_millis(1)).await;
@@ -153,7 +162,7 @@ async fn main() -> Result<(), Error> {
     let _second = start("node 2", &registry, &balances);
 
     for client in clients {
-        timeout(Duration::from_secs(60), client).await??;
+        timeout(Duration::from_secs(60), client).await???;
     }
     let mut total = 0;
     for number in balances.keys() {
@@ -164,5 +173,18 @@ async fn main() -> Result<(), Error> {
         "{total} deposits in {ACCOUNTS} accounts, {crashes} crashes, one hang, and one node that went down"
     );
     assert_eq!(total, u64::from(CLIENTS * DEPOSITS));
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_gives_up_on_an_account_that_always_fails_or_has_no_owner() -> Result<(), Error> {
+    let registry = Registry::from(Leases::on_tokio());
+    let stopped = Account::prepare().actor_ref().clone();
+    let _entry = registry.provider("node 1", TERM * 100).register(7_u32, stopped).await?;
+
+    let failed = timeout(TERM * 20, deposit(&registry, 7)).await?.unwrap_err();
+    assert_eq!(failed.to_string(), "account 7 has failed 10 times");
+    let unowned = timeout(TERM * 20, deposit(&registry, 8)).await?.unwrap_err();
+    assert!(unowned.is::<tokio::time::error::Elapsed>());
     Ok(())
 }
