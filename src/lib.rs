@@ -159,7 +159,7 @@
 //! | locking and unlocking a key without waiters; renewing a live session | the same |
 //! | waiting, hand-overs, revocations through `Leases`, and watchers outside the index | short locks |
 //! | reporting an end to a table's subscription or listener, and receiving it | no lock, but it can spin behind a preempted thread |
-//! | maps of values, permits, the pool and the job queue | locks |
+//! | maps of values, permits, the pool, the job queue, registries and elections | locks |
 //!
 //! The [guarantees](docs::guide#what-is-lock-free) have the details, and the [protocol](docs::protocol) the proofs.
 //!

@@ -15,9 +15,9 @@
 //!
 //! # The rules
 //!
-//! 1. **`submit` does not block.** Respond immediately, or later from any thread.
+//! 1. **`submit` does not block.** Respond by calling a method on the [`Request`], immediately or later from any thread.
 //! 2. **No response means "unknown".** A dropped request is retried with the same id. Drop a request if the connection
-//!    is lost or the outcome is unclear. Never guess.
+//!    is lost, the outcome is unclear, or you do not know its kind. Never guess.
 //! 3. **Requests are idempotent.** A retried id finds its own grant, with the same token or a larger one. If it is
 //!    still waiting, it keeps its place in the queue, and the newest message gets the response.
 //! 4. **Tokens increase** with each grant of a resource, even across restarts and expiries.
@@ -28,6 +28,9 @@
 //!    renewal does not revive the grant.
 //! 8. **A grant expires by its own promise**, not by the settings of the process that checks it.
 //!
+//! If an [`Ask`] has to wait, call [`queued`](Ask::queued) for the metrics, and [`sending`](Ask::sending) before each
+//! statement that might grant it.
+//!
 //! # Values and listing
 //!
 //! Leader election, registries and shards need two more rules. A grantor with text keys opts in with
@@ -37,6 +40,8 @@
 //!    before responding, even during the grace of a revocation. The highest version wins.
 //! 10. **A listing is one linearizable snapshot** of the live grants under a prefix. It reflects every response that
 //!     any process received before the request was sent, so never serve it from a cache or an asynchronous replica.
+//!
+//! [`Leases::list`](crate::Leases::list) needs these rules too. You need no change log, as clients poll.
 //!
 //! # Pools
 //!
@@ -50,6 +55,15 @@
 //! 12. **The gate and the slots are ordinary resources**, so clients without the capability share the pool. Tokens
 //!     rise over the whole pool. A release of the gate's key also ends a slot that was granted to its id.
 //!
+//! `Store::connect(..).extended()` in [`testing::store`](crate::testing::store) follows both rules. Without them, each
+//! request takes the gate, then a slot, and releases the gate:
+//!
+//! - An uncontended request takes two round trips, and two more if the first slot that it tries is held. A writer acquires
+//!   and releases all 64 reader slots, in batches.
+//! - Requests that arrive within a round trip are unordered. One that hangs at the gate delays the others for up to 1.6
+//!   terms.
+//! - With `shared` or `exclusive`, `if_free` can fail while another reader is passing the gate.
+//!
 //! # Time
 //!
 //! A grantor responds with a duration, not a deadline, because the clocks of two machines differ. The holder counts
@@ -57,6 +71,43 @@
 //! overestimates its time, provided that its clock keeps running while the process or machine is paused. If it does
 //! not, a [fence](crate::Fence) rejects its writes once a successor has presented its token. [`Timing`] subtracts a
 //! safety margin from the promise.
+//!
+//! Respond with [`Timing::keeps`], the promise minus that margin. If the service imposes its own TTL (etcd's minimum is
+//! about two seconds), respond with that minus the margin.
+//!
+//! # Storage
+//!
+//! For each resource, store the grant's id, holder name, token, expiry and revocation flag in one atomically updated
+//! record. Namespace the keys if applications share the service.
+//!
+//! - **Use the server's clock** for expiry, never a client's.
+//! - **Store the expiry with the grant.** A statement that waited for a lock can see a stale session row and evict a live
+//!   holder. If you need a session row, lock it too.
+//! - **Draw the token after locking the record.** In PostgreSQL, use `ON CONFLICT DO UPDATE SET token = nextval(…)`.
+//!   `excluded.token` is drawn before the lock wait, so a later grant could get a smaller token.
+//! - **Keep a resource's last token** until every statement that could have seen it has finished.
+//! - **Order waiters** globally, or at least fairly. Notifications can be lost, so keep polling and use them only to reduce
+//!   latency.
+//!
+//! # Revocation
+//!
+//! Never shorten a promise, because the holder may not find out. The grace period begins with the first renewal after the
+//! revocation. Respond to renewals during it with [`draining(left, timing.keeps())`](Renew::draining), and reserve the
+//! resource for another promise, at most until the grace ends plus the margin.
+//!
+//! To notify the holder sooner, wake [`Ask::notice`]. Take that waker before responding `granted`, since the holder may run
+//! immediately.
+//!
+//! # Batching and sessions
+//!
+//! Renewals that are due together arrive together. Drain your inbox and send them in one statement, sorted by key to avoid
+//! deadlocks between processes.
+//!
+//! With a session-based service you can respond `kept` immediately, with the session's TTL minus the margin and the time
+//! since it was last confirmed. This is safe only if the service never ends a confirmed session early.
+//!
+//! **With etcd, do not rely on one keepalive session per process.** An etcd leader that resumes from a pause longer than
+//! the TTL can revoke freshly renewed leases. Move the keys to a new etcd lease at each renewal instead.
 
 pub(crate) mod error;
 mod listed;

@@ -88,8 +88,11 @@ macro_rules! settings {
         /// reported after 1 to 1.25 times the limit, and locking reads no clock. The next request starts the scans and the
         /// sweeper thread, and panics if the system cannot. Until then, guards that already exist are not reported.
         ///
-        /// Reports go to the [callback](Self::on_report), and with the feature `tracing` to a warning. If there is
-        /// neither a callback nor a subscriber, they go to standard error, at a bounded rate.
+        /// | Recipient | Gets | If the recipient blocks |
+        /// |---|---|---|
+        /// | the [callback](Self::on_report) | every report | reporting a held guard delays this lock's scans; reporting a dropped guard delays its unlock |
+        /// | `tracing`, with the feature | warnings with `key`, `token`, `site`, `held_for`, `waiters` and `is_unpolled` | reporting a dropped guard delays the drop, after the unlock; a scan's callbacks wait up to 0.5 s |
+        /// | standard error, if there is neither a callback nor a subscriber | up to 20 guards per second and 3 per key, and a count of the rest | lines are dropped |
         #[must_use]
         pub const fn warn_after(mut self, limit: Duration) -> Self {
             self.0.change().warn_after(limit);

@@ -22,7 +22,11 @@ use crate::monitor::stats::Stats;
 /// Keep one reporter for each name: a new one records all histogram samples again. If you replace the `Leases`, queue
 /// or pool, keep the reporter. If any counter of a snapshot has fallen, it takes all to have restarted from zero, and adds
 /// their new counts. So report the snapshots of one source, in the order in which they were taken. If scrapes share a
-/// reporter through a lock, take each snapshot under that lock.
+/// reporter through a lock, take each snapshot under that lock. For the same reason, give each `Leases`, table, queue
+/// and pool its own reporter.
+///
+/// It replays each histogram sample as its bucket's upper bound, so sums are too high, and busy sessions should use
+/// [`Stats::to_text`].
 ///
 /// # Example
 ///

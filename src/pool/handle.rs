@@ -110,6 +110,15 @@ impl Pool {
     ///
     /// Once it has started, the closure must return or [renew](Work::renew) its lease within one term (TTL), or it counts as
     /// hung. It runs at most once. It may submit to its own pool, but [not wait](super::PoolError::Reentrant) for the result.
+    ///
+    /// # Logging
+    ///
+    /// With the feature `tracing`, a closure runs in its caller's span and reports to that span's subscriber. A hang causes
+    /// a warning with the call `site`, and keeps the span and its parents open. To let the parents close, submit from a
+    /// span with `parent: None`.
+    ///
+    /// Without a subscriber, only [detached](Run::detach) closures are reported, on standard error, when they hang or are
+    /// discarded. For the others, the caller gets the error.
     #[doc(alias("spawn", "execute", "submit"))]
     #[track_caller]
     pub fn run<R: Send + 'static>(
@@ -120,13 +129,24 @@ impl Pool {
     }
 
     /// Submits a closure as [`run`](Self::run) does. Closures with the same key run one at a time, in submission order.
-    /// Those that wait for their key occupy no thread. If one is cancelled before its start, the next takes its place in the
-    /// queue. Closures in such places get at most every second turn while others are ready.
+    /// Those that wait for their key occupy no thread.
     ///
     /// A hung closure loses its key, so the key's next closure can overlap with it. Call [`Work::check`] under the lock
     /// that guards the data, or fence writes with [`Work::token`].
     ///
     /// Keys are identified by a 64-bit hash, so use one type for all of them: `7_u32` and `7_u64` differ.
+    ///
+    /// # Overload
+    ///
+    /// Only a key's first closure has a place in the queue. A backlog that is longer than the callers' timeouts could
+    /// therefore starve a busy key: each of its closures would join at the back, and time out on its way to the front.
+    ///
+    /// So when a key's first closure is cancelled, the next one of that key takes over its place, if it has been submitted
+    /// by then. Such an *inherited* place outlasts any timeout, and so reaches the front.
+    ///
+    /// Inherited places could in turn fill the front, and starve all other calls. So they get at most every second turn on
+    /// a thread, while other closures are ready. Those others share the remaining turns in FIFO order. They include busy
+    /// keys too, as a key rejoins at the back whenever one of its closures has run.
     ///
     /// # Example
     ///

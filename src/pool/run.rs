@@ -23,6 +23,8 @@ use crate::timers::{Timeout, TimeoutEntry};
 /// on, keeps its key, and can [find out](super::Work::is_cancelled). `&mut Run` can be used in `select!`. A closure or a
 /// result that is dropped with it cannot panic in the caller.
 ///
+/// The caller's thread drops cancelled closures, those rejected at submission, and finished results that were never read.
+///
 /// # Panics
 ///
 /// Panics if it is polled after it has completed.
@@ -134,6 +136,7 @@ impl<R: 'static> Run<R> {
 impl<R> Run<R> {
     /// Sets the longest time to wait for the result, in the queue and on a thread together (default: no limit). It counts
     /// from the first poll or from `wait`, and needs no runtime's timer. When it passes, the closure is cancelled.
+    /// That neither stops a running closure nor fails its [`renew`](super::Work::renew).
     ///
     /// A task that is polled late still gets a finished result, unless the closure has [seen](super::Work::is_cancelled)
     /// the cancellation.

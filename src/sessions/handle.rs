@@ -54,7 +54,8 @@ use crate::table::store::word::Cause;
 ///   `Arc<str>` to long `String`s.
 /// - A few thousand keys of ended sessions can stay until others need their room. The rest are dropped
 ///   within six minutes.
-/// - Forked children that inherit a `Sessions` issue equal tokens from it. Create it after the fork.
+/// - Forked children that inherit a `Sessions` issue equal tokens from it. Create it after the fork. Likewise, two
+///   clones of a process's snapshot issue the same tokens, unless each creates its `Sessions` after the restore.
 ///
 /// # Example
 ///
@@ -396,8 +397,10 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
         keys
     }
 
-    /// Returns the number of sessions. This scans the table, and is not an atomic snapshot. `stats().held` is a cheap
-    /// estimate.
+    /// Returns the number of sessions. This is not an atomic snapshot. `stats().held` is a cheap estimate.
+    ///
+    /// Like [`keys`](Self::keys) and [`list`](Self::list), it scans the table at its peak size, or at its size after a
+    /// [`shrink_to_fit`](Self::shrink_to_fit).
     #[must_use]
     pub fn len(&self) -> usize {
         let mut count = 0;
@@ -411,8 +414,20 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
         self.0.table.is_empty()
     }
 
-    /// Returns the [metrics](crate::docs::metrics). Sessions that start count as `grants`, removals as `releases`, and
-    /// rejected inserts as `refusals`.
+    /// Returns the [metrics](crate::docs::metrics), which count the calls on sessions as follows.
+    ///
+    /// | Metric | Counts |
+    /// |---|---|
+    /// | `leasehold_grants_total` | sessions that started |
+    /// | `leasehold_ends_total` | removals as `released` (the field `releases`), and sessions that `expired` or were `revoked` |
+    /// | `leasehold_renewals_total` | every successful renewal, also that of an `upsert` |
+    /// | `leasehold_refusals_total` | rejected inserts, which count as nothing else |
+    /// | `leasehold_held` | sessions that have started and not ended |
+    ///
+    /// An `upsert` that outlasts its TTL on a new key counts as a grant and an expiry, even if it leaves no value. An
+    /// `insert` that times out counts as a wait, and not as a refusal.
+    ///
+    /// Sessions count no overruns, do not measure the age of the oldest one, and emit no `tracing` events.
     #[must_use]
     pub fn stats(&self) -> Stats {
         self.0.table.engine.read_stats()

@@ -30,6 +30,11 @@ use crate::sync::std_arc::Arc;
 /// A returned item queues behind the ready items of its priority. After too many failed attempts it is
 /// [buried](super::Claims::buried).
 ///
+/// An early return with `?` drops the claim, and so never buries the job. Pass errors to `retry_in` instead.
+///
+/// A panic counts an attempt for every claim that it drops. So one bad job in `for_each_concurrent` can bury its
+/// neighbours, as can a panic in the root future of a single-threaded runtime. Use the runner, or a task per job.
+///
 /// # Example
 ///
 /// ```

@@ -37,8 +37,9 @@ use crate::sync::std_arc::Arc;
 /// get a clone of the result. If the leader is dropped, panics or hangs, exactly one waiter runs its own fill instead.
 /// Nothing is spawned, so a fill can borrow from its caller. To take part without a closure, use [`join`](Self::join).
 ///
-/// In a flight that has had more than 16 waiters, a takeover wakes only the oldest two at first. If those are no longer
-/// polled, it is delayed by up to 100 ms on the clock of the leases.
+/// A waiter can take over only if its task polls it. The others may wait up to 100 ms for an older one that is not polled,
+/// so drop a call that you no longer await. That time is on the clock of the leases: in a test, advance it by that much more.
+/// In a flight that has had more than 16 waiters, a takeover wakes only the oldest two at first.
 ///
 /// Results are not cached. To share errors too, use a `T` such as `Result<Page, SharedError>`, with [`SharedError`].
 ///
@@ -126,8 +127,9 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
     /// - [`TimedOut`](AcquireError::TimedOut) if the [timeout](Run::timeout) passes.
     /// - [`QueueFull`](AcquireError::QueueFull) if the flight is [full](Self::max_waiters).
     /// - [`Deadlock`](AcquireError::Deadlock) if it is made inside a fill that its own flight waits for, directly or
-    ///   through other fills, unless a call inside one of those fills has a [timeout](Run::timeout). A cycle through a
-    ///   spawned task is not detected.
+    ///   through other fills. If a call inside one of those fills has a [timeout](Run::timeout), that call fails with
+    ///   `TimedOut` instead; an executor's timeout does not count. A cycle through a spawned task or a [`Leader`] is not
+    ///   detected.
     /// - [`Closed`](AcquireError::Closed) after [`Leases::close`]. A running fill can still finish, and is dropped only
     ///   when the grace of a [revocation](Leases::revoke_all) ends.
     /// - Any other error of [acquiring](crate::Acquire::wait) the lease.

@@ -1,6 +1,6 @@
 //! A concurrent map whose values only the key's current lease can change.
 //!
-//! Start with [`LeasedMap`]. The [manual](crate::docs::values) shows how to build actors and caches on it.
+//! Start with [`LeasedMap`]. The [manual](crate::docs::values#caching) shows how to build a cache on it.
 
 // A write borrows the value first (see `loan`), and checks the lease second. If the lease is valid then, no successor has
 // been granted yet, and every successor will borrow after this loan. So the map needs no tokens and no tombstones.
@@ -32,9 +32,24 @@ use crate::sync::std_arc::Arc;
 /// and [`insert`](Self::insert) the result. A slow closure, `clone` or `drop` of a value does not block other keys.
 ///
 /// Put large values in a `Box`: each call moves its value, and the map can keep room for 512 or more even when empty.
+/// At 60 KB each, that is 31 MB.
 ///
 /// Keys are compared and cloned under a lock, so their methods must not call the map. If one of them panics, the
 /// operation has taken effect either completely or not at all.
+///
+/// Values need not be `Clone` or `Sync`.
+///
+/// # Slow or panicking closures
+///
+/// Closures on one key, including those of [`read`](Self::read), run one at a time, so keep them short and free of I/O.
+///
+/// - A panic in an update poisons its key.
+/// - A closure that outlasts [`max_wait`](Self::max_wait) makes other calls on the key fail with `Hung`.
+/// - A call from inside a closure to its own key always gets `Hung`.
+///
+/// [`reset`](Self::reset) makes such a key usable again, and discards a hung closure's value, even that of a `read`.
+/// Without a reset, a slow closure's update counts. `contains_key`, `keys` and `len` do not wait for it, so a successor
+/// can see the key appear.
 ///
 /// # Example
 ///

@@ -110,8 +110,10 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
     /// lease expires is cancelled at the `.await` where it hangs. For blocking handlers use
     /// [`spawn_threads`](Self::spawn_threads).
     ///
-    /// If claiming a job wakes another task, the worker yields before it starts the handler. The job is kept for 16 terms
-    /// meanwhile, so a blocked executor loses it within 18. The handler of a lost job does not start.
+    /// If claiming a job wakes another task, the worker yields before it starts the handler, so an overloaded executor can
+    /// delay that start. The job is kept for 16 terms meanwhile, so a blocked executor loses it within 18. The handler of a
+    /// lost job does not start. The job is retried, which counts as a failed attempt. If your executor can fall that far
+    /// behind, choose a longer term.
     ///
     /// # Errors
     ///

@@ -41,6 +41,8 @@ impl Running {
     ///
     /// Jobs that are still running at the deadline go back to the queue without counting an attempt. Their tasks are
     /// cancelled. A thread cannot be: its next [`renew`](super::Job::renew) fails, and its result is ignored.
+    /// A handler that returns an error before the deadline is charged an attempt, unless it has called
+    /// [`give_back`](super::Job::give_back).
     ///
     /// Until the deadline, the reply also waits for the destructors of the threads' thread-locals. A handler on a thread
     /// that waits for the reply does not wait for itself. A task that does is cancelled at the deadline.
@@ -52,7 +54,8 @@ impl Running {
     /// That also holds if handlers block every thread of the executor. The sweeper returns the jobs that are left 100 ms
     /// after the deadline, and completes the reply. To receive it, wait on a thread that the executor does not need. A job
     /// whose lease expires in those 100 ms counts an attempt. The cancelled handlers and their jobs are dropped when the
-    /// executor resumes, and so is a queue that has no handle left.
+    /// executor resumes, and so is a queue that has no handle left. Dropping a tokio `Runtime` would wait for those
+    /// handlers: call its `shutdown_timeout`.
     ///
     /// # Errors
     ///

@@ -167,6 +167,9 @@ impl Shards {
     /// The default plan moves the fewest shards possible, but its shares are uneven when there are few shards per
     /// member. The even plan moves some more while several members are missing. All processes must use the same plan.
     ///
+    /// With the default plan, ten members get 9 to 11 of 100 shards each, and 9 to 15 after losing one. Of 1,000 shards
+    /// they get 98 to 102, and then 106 to 120.
+    ///
     /// # Panics
     ///
     /// If this changes the plan after a [member](Self::member) was created.
