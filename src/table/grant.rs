@@ -7,12 +7,13 @@ use crate::table::store::hash::Hash;
 /// A lease as a plain value. It is `Copy` and borrows nothing, so it can be sent through a queue or stored in a struct.
 ///
 /// Dropping a grant does not release its lease. Call [`LeaseTable::release`], convert it with
-/// [`LeaseGuard::from_grant`], or let it expire. A grant may outlive its table.
+/// [`LeaseGuard::from_grant`], or let it expire. To renew it, call [`LeaseTable::renew`]. A grant may outlive its table.
 ///
 /// One grant can make any number of valid guards. They share one token, so they do not exclude each other, and dropping
 /// any of them ends the lease.
 ///
 /// [`LeaseTable::release`]: crate::table::LeaseTable::release
+/// [`LeaseTable::renew`]: crate::table::LeaseTable::renew
 /// [`LeaseGuard::from_grant`]: crate::table::LeaseGuard::from_grant
 ///
 /// # Example

@@ -24,13 +24,15 @@ pub enum EndCause {
     /// The holder released the lease or dropped its guard. **A panic drops the guard too**, so this does not mean that
     /// the work has finished.
     Released,
-    /// The lease expired. This is reported when a sweep finds it or when another operation needs the resource, such as
-    /// the next grant.
+    /// The lease expired. Its holder hung, leaked its guard, dropped a [`Grant`](crate::table::Grant), or was still in a
+    /// slow panic hook.
+    ///
+    /// This is reported when a sweep finds it or when another operation needs the resource, such as the next grant.
     Expired,
     /// The lease was revoked with [`Revoke::Now`](crate::table::Revoke::Now). After a
     /// [`Revoke::After`](crate::table::Revoke::After) it ends as `Released` or `Expired`.
     Revoked,
-    /// The same holder was granted the resource again.
+    /// The holder called [`reacquire`](crate::table::LeaseTable::reacquire), and still has the key.
     Taken,
 }
 

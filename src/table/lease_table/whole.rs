@@ -120,8 +120,18 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
 
     /// Returns the table's metrics.
     ///
-    /// Expirations are counted in time only with a sweeper, the histograms must be enabled, and `overruns` is always 0.
-    /// See [which metrics work](crate::docs::table#metrics).
+    /// Some stay at zero unless you [enable them](crate::docs::table#metrics):
+    ///
+    /// | Fields of [`Stats`] | [Alerts](crate::docs::metrics) | On a table |
+    /// |---|---|---|
+    /// | `grants`, `refusals`, `renewals`, `releases`, `revocations` | | always work. A panic counts as a release, so count restarts in your supervisor |
+    /// | `expirations`, `held` | `LeaseWorkerHangs` | need a [sweeper](crate::docs::table#the-sweeper) |
+    /// | `renewal_remaining` | `LeaseNearlyLost` | needs `histograms()`, or a [`Leases` on the table](crate::docs::table#waiting-for-a-key) |
+    /// | `expiration_delay` | `LeaseSweepsAreLate` | needs a sweeper, and `histograms()` or a `Leases` |
+    /// | `longest_held` | | needs `events(..)` or a listener; `subscribe` is not enough |
+    /// | `overruns` | `LeaseWorkMayHaveRunTwice` | **always 0.** To detect late work, count the `StaleToken` errors of your writes |
+    /// | `stale` | | counts failed renewals and releases, not overruns: a revoked holder that renews and then drops its guard counts twice. Without a sweeper, it can miss a late release |
+    /// | `waits`, `waiting`, `hand_overs`, `wait_duration` | `LeaseRequestsStarve` | count only requests through `Leases` |
     ///
     /// This reads the counters of each thread, and takes the lock of each shard for a moment. If the table stores when
     /// leases are granted, it scans every slot.
@@ -186,7 +196,8 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// The first subscription scans every slot of the table, and starts the [sweeper](crate::table::Builder::sweeper)'s
     /// thread, so that expired leases are reported in time. While there are subscriptions, each release is reported,
     /// so a grant and release takes [several times as long](crate::docs::performance#histograms-and-subscriptions).
-    /// To leave releases out, see [`Builder::events`](crate::table::Builder::events).
+    /// If you need no `Released` events, pass `Causes::ALL.without(EndCause::Released)` to
+    /// [`Builder::events`](crate::table::Builder::events), and releases stay fast.
     ///
     /// The whole buffer is allocated at once. While it is full, new events are dropped and
     /// [counted](Subscription::lost).
