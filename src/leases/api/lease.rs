@@ -266,6 +266,23 @@ impl<K: Key> Lease<K> {
     /// If the lease ends during the work's last poll, its result is still returned. Use [`release`](Self::release) to
     /// learn whether the lease was valid to the end.
     ///
+    /// # Lifetime errors in spawned tasks
+    ///
+    /// With keys or values such as `&'static str` and `Arc<dyn Trait>`, a
+    /// [compiler bug](https://github.com/rust-lang/rust/issues/110338) rejects two uses:
+    ///
+    /// - `run` with an async closure: "implementation of `AsyncFnOnce` is not general enough".
+    /// - A request passed directly to `join!`, `try_join!` or `join_all`: "implementation of `Send` is not general enough"
+    ///   (or of `Hash`), or "higher-ranked lifetime error".
+    ///
+    /// Call `FutureExt::boxed` on that future, or pass it through this function, as in `join!(sendable(a), sendable(b))`:
+    ///
+    /// ```
+    /// fn sendable<T>(future: impl Future<Output = T> + Send) -> impl Future<Output = T> + Send {
+    ///     future
+    /// }
+    /// ```
+    ///
     /// # Errors
     ///
     /// [`Lost`] if the lease ended and the work was cancelled.
