@@ -36,7 +36,7 @@ use crate::timers::Timer;
 /// How long overdue entries stay, if the registry does not set another time.
 const KEEP_OVERDUE: Duration = Duration::from_secs(30);
 
-pub(super) struct Directory<K: Key, V> {
+pub(super) struct RegistryDirectory<K: Key, V> {
     pub(super) leases: Leases<K>,
     /// `None` for an in-process registry.
     pub(super) mirror: Option<Mirror<K, V>>,
@@ -51,7 +51,7 @@ struct State<K: Key, V> {
     len: usize,
     /// The serial of the latest id.
     last_serial: u64,
-    /// The entries that threads are about to add; see [`Directory::insert`].
+    /// The entries that threads are about to add; see [`RegistryDirectory::insert`].
     announced: Vec<(EntryId, Entry<K, V>)>,
     /// The entries that belong to other processes.
     foreign: BTreeSet<EntryId>,
@@ -72,6 +72,25 @@ type Changed<K, V> = Later<Change<K, V>>;
 enum Origin {
     Local,
     Foreign,
+}
+
+/// The outcome of [`RegistryDirectory::insert`].
+enum Insertion {
+    Entered(EntryId),
+    /// The lease has ended, or the key has a later owner. No entry has the id, so calls with it find nothing.
+    Stale(EntryId),
+    /// The directory is closed. That rejects only local entries.
+    Closed,
+}
+
+impl Insertion {
+    /// Returns the id that the entry's owner keeps. The owner of a stale entry learns of the loss from its lease.
+    fn id(self) -> Option<EntryId> {
+        match self {
+            Self::Entered(id) | Self::Stale(id) => Some(id),
+            Self::Closed => None,
+        }
+    }
 }
 
 impl<K: Key, V> State<K, V> {
@@ -158,13 +177,13 @@ impl<K: Key, V> State<K, V> {
     }
 }
 
-impl<K: Key, V: Send + Sync + 'static> CloseListener for Directory<K, V> {
+impl<K: Key, V: Send + Sync + 'static> CloseListener for RegistryDirectory<K, V> {
     fn on_close(&self) {
         self.close();
     }
 }
 
-impl<K: Key, V> Directory<K, V> {
+impl<K: Key, V> RegistryDirectory<K, V> {
     pub(super) fn new(leases: Leases<K>, mirror: Option<Mirror<K, V>>) -> Self {
         let state = State {
             len: 0,
@@ -223,21 +242,21 @@ impl<K: Key, V> Directory<K, V> {
     }
 }
 
-impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
+impl<K: Key, V: Send + Sync + 'static> RegistryDirectory<K, V> {
     /// Adds an entry whose lease was granted. Returns its id, or `None` if the directory is closed.
     pub(super) fn enter(self: &Arc<Self>, entry: Entry<K, V>) -> Option<EntryId> {
         if let Some(mirror) = &self.mirror {
             mirror.supersede(entry.lease());
         }
-        self.insert(entry, Origin::Local)
+        self.insert(entry, Origin::Local).id()
     }
 
-    /// Adds an entry, in place of any earlier one of its key. If the lease has ended by now, nothing is entered.
+    /// Adds an entry, in place of any earlier one of its key.
     ///
     /// The thread can be paused at any point, while later owners of the key come and go. So it announces the entry before it
     /// checks the lease. If the lease is valid then, each later owner finds the announcement, and withdraws it before it
     /// appears. No step is repeated, so other keys cannot starve a registration.
-    fn insert(self: &Arc<Self>, entry: Entry<K, V>, origin: Origin) -> Option<EntryId> {
+    fn insert(self: &Arc<Self>, entry: Entry<K, V>, origin: Origin) -> Insertion {
         let hash = self.store.hash(entry.key());
 
         // 1. Collect the entries that may have the key, and announce this one.
@@ -261,14 +280,14 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
             }
             // The tokens are equal if a foreign entry returns after an outage.
             if other.lease().token() > entry.lease().token() {
-                return Some(id);
+                return Insertion::Stale(id);
             }
             // It has ended, or this process has not yet heard of its end.
             formers
                 .push((other_id, other.lease().check().err().map_or(Cause::Gone, |it| it.cause)));
         }
         if entry.lease().check().is_err() {
-            return Some(id);
+            return Insertion::Stale(id);
         }
 
         // 3. Enter it, unless a later owner has appeared.
@@ -277,10 +296,10 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
         unless_entered.cancel();
         let is_latest = state.withdraw(id);
         if state.is_closed && origin == Origin::Local {
-            return None;
+            return Insertion::Closed;
         }
         if !is_latest {
-            return Some(id);
+            return Insertion::Stale(id);
         }
         // A former owner that is still announced never appears. At most one of the others is in the store.
         formers.retain(|(former, _)| !state.withdraw(*former) && self.store.contains(*former));
@@ -297,7 +316,7 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
         drop(state);
         self.follow(id, &entry);
         later.run();
-        Some(id)
+        Insertion::Entered(id)
     }
 
     /// Replaces the value of an entry, and returns the number of that change. `None`: its lease has ended.
@@ -429,7 +448,7 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
     }
 }
 
-impl<K: Key, V: Send + Sync + 'static> Sink for Directory<K, V> {
+impl<K: Key, V: Send + Sync + 'static> Sink for RegistryDirectory<K, V> {
     fn apply(self: Arc<Self>, listing: &Listing) {
         if let Some(mirror) = &self.mirror {
             mirror.apply(listing, &self);
@@ -437,9 +456,9 @@ impl<K: Key, V: Send + Sync + 'static> Sink for Directory<K, V> {
     }
 }
 
-impl<K: Key, V: Send + Sync + 'static> Entries<K, V> for Arc<Directory<K, V>> {
+impl<K: Key, V: Send + Sync + 'static> Entries<K, V> for Arc<RegistryDirectory<K, V>> {
     fn add(&self, entry: Entry<K, V>) -> Option<EntryId> {
-        self.insert(entry, Origin::Foreign)
+        self.insert(entry, Origin::Foreign).id()
     }
 
     fn set(&self, id: EntryId, value: V) {
@@ -455,7 +474,7 @@ impl<K: Key, V: Send + Sync + 'static> Entries<K, V> for Arc<Directory<K, V>> {
 
 /// One watcher.
 pub(super) struct Subscription<K: Key, V> {
-    directory: Arc<Directory<K, V>>,
+    directory: Arc<RegistryDirectory<K, V>>,
     reader: u64,
 }
 

@@ -7,7 +7,7 @@ use core::pin::{Pin, pin};
 use core::task::{Context, Poll};
 use core::time::Duration;
 
-use super::directory::Directory;
+use super::directory::RegistryDirectory;
 use super::entry::Entry;
 use crate::collections::key_index::EntryId;
 use crate::key::Key;
@@ -34,7 +34,7 @@ use crate::timers::{Timebase, Timeout};
 /// ```
 #[must_use = "a future does nothing unless it is polled or waited for"]
 pub struct Find<K: Key, V: Send + Sync + 'static> {
-    directory: Arc<Directory<K, V>>,
+    directory: Arc<RegistryDirectory<K, V>>,
     key: K,
     /// The id under which it waits.
     id: Option<EntryId>,
@@ -44,7 +44,7 @@ pub struct Find<K: Key, V: Send + Sync + 'static> {
 type Found<K, V> = Result<Entry<K, V>, FindError>;
 
 impl<K: Key, V: Send + Sync + 'static> Find<K, V> {
-    pub(super) fn new(directory: Arc<Directory<K, V>>, key: K) -> Self {
+    pub(super) fn new(directory: Arc<RegistryDirectory<K, V>>, key: K) -> Self {
         Self { directory, key, id: None, timeout: Timeout::default() }
     }
 

@@ -40,7 +40,7 @@ use core::hash::Hash;
 use core::str::FromStr;
 use core::time::Duration;
 
-use directory::Directory;
+use directory::RegistryDirectory;
 use mirror::Mirror;
 
 use super::remote::{self, Value};
@@ -88,7 +88,7 @@ pub struct Registry<K: Key, V: Send + Sync + 'static> {
 /// What all handles that can register a value share. When the last one is dropped, nothing more is registered, and the
 /// changes end with the last entry.
 struct Owners<K: Key, V: Send + Sync + 'static> {
-    directory: Arc<Directory<K, V>>,
+    directory: Arc<RegistryDirectory<K, V>>,
 }
 
 impl<K: Key, V: Send + Sync + 'static> Drop for Owners<K, V> {
@@ -164,9 +164,9 @@ impl<K: Key, V: Value> Registry<K, V> {
         keys: KeyFormat<K>,
     ) -> Result<Self, OpenError> {
         let (connection, prefix) = (remote::connect(leases)?, remote::prefix(kind, name)?);
-        let directory = Arc::new_cyclic(|own: &Weak<Directory<K, V>>| {
+        let directory = Arc::new_cyclic(|own: &Weak<RegistryDirectory<K, V>>| {
             let mirror = Mirror::new(connection, prefix, keys, own.clone());
-            Directory::new(mirror.scope.leases().clone(), Some(mirror))
+            RegistryDirectory::new(mirror.scope.leases().clone(), Some(mirror))
         });
         directory.leases.timebase().close_signal().listen(Arc::downgrade(&directory) as _);
         Ok(Self { owners: Arc::new(Owners { directory }) })
@@ -197,7 +197,7 @@ impl<K: Key, V: Send + Sync + 'static> Default for Registry<K, V> {
 impl<K: Key, V: Send + Sync + 'static> From<Leases<K>> for Registry<K, V> {
     fn from(leases: Leases<K>) -> Self {
         leases.assert_of_this_process();
-        let directory = Arc::new(Directory::new(leases, None));
+        let directory = Arc::new(RegistryDirectory::new(leases, None));
         directory.leases.timebase().close_signal().listen(Arc::downgrade(&directory) as _);
         Self { owners: Arc::new(Owners { directory }) }
     }

@@ -10,7 +10,7 @@ use core::{array, fmt};
 use crossbeam_utils::CachePadded;
 
 use super::Owners;
-use super::directory::Directory;
+use super::directory::RegistryDirectory;
 use super::entry::Entry;
 use super::error::SetError;
 use crate::collections::key_index::EntryId;
@@ -70,7 +70,7 @@ impl<K: Key, V: Send + Sync + 'static> Clone for ProviderState<K, V> {
 }
 
 impl<K: Key, V: Send + Sync + 'static> ProviderState<K, V> {
-    pub(super) fn directory(&self) -> &Arc<Directory<K, V>> {
+    pub(super) fn directory(&self) -> &Arc<RegistryDirectory<K, V>> {
         &self.owners.directory
     }
 
@@ -295,7 +295,7 @@ impl<K: Key, V: Send + Sync + 'static> fmt::Debug for Register<K, V> {
 pub struct Registration<K: Key, V: Send + Sync + 'static> {
     lease: Lease<K>,
     id: EntryId,
-    directory: Arc<Directory<K, V>>,
+    directory: Arc<RegistryDirectory<K, V>>,
 }
 
 impl<K: Key, V: Send + Sync + 'static> Registration<K, V> {
