@@ -1,4 +1,4 @@
-//! Deprecated names of items that were moved or renamed. `docs/upgrading.md` lists their replacements.
+//! Deprecated names of items that were moved or renamed. `UPGRADING.md` lists their replacements.
 
 use core::hash::BuildHasher;
 use core::time::Duration;

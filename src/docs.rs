@@ -1,4 +1,4 @@
-//! The manual. Its sources are in `docs/`.
+//! The manual. Its sources are in `docs/`, and in `UPGRADING.md`.
 //!
 //! | Page | Contents |
 //! |---|---|
@@ -74,7 +74,7 @@ page!(service, "../docs/service.md");
 page!(table, "../docs/table.md");
 page!(limits, "../docs/limits.md");
 page!(performance, "../docs/performance.md");
-page!(upgrading, "../docs/upgrading.md");
+page!(upgrading, "../UPGRADING.md");
 page!(protocol, "../docs/internals/protocol.md");
 page!(short_leases, "../docs/internals/index.md");
 page!(permit_internals, "../docs/internals/permits.md");

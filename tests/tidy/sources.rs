@@ -71,9 +71,11 @@ fn relative(path: &Path) -> String {
     path.components().map(|part| part.as_os_str().to_string_lossy()).collect::<Vec<_>>().join("/")
 }
 
-/// Returns the pages below `docs`.
+/// Returns the pages of the manual: those below `docs`, and `UPGRADING.md`.
 pub(crate) fn pages() -> Vec<Source> {
-    pages_in(&["docs", "docs/internals"])
+    let mut pages = pages_in(&["docs", "docs/internals"]);
+    pages.push(Source::read("UPGRADING.md"));
+    pages
 }
 
 /// Returns the Markdown files in some folders.
