@@ -1,7 +1,8 @@
 //! Single calls on `Leases` and on `LeaseTable`, on one thread. All take turns with a read of the clock in the same rounds,
-//! so that their times are comparable.
+//! so that their times are comparable. So does a bare CAS, whose cost differs widely between CPUs.
 
 use std::hint::black_box;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bench_support::leases::{TERM, key};
 use bench_support::stores::Store;
@@ -35,6 +36,7 @@ pub(crate) fn calls(report: &Report, pace: Pace) {
         new_keys("calls_table_new/clock", &table_new),
         checks("calls_table_check/clock", &table_check),
         on_each("calls_table_renew/clock", |index| assert!(guards[index].renew(TERM).is_ok())),
+        uncontended_cas("calls_cas/clock"),
     ];
     if !sides.iter().any(|side| report.wants(side.name)) {
         return;
@@ -65,15 +67,28 @@ fn hold_all<S: Store<u64>>(store: &S) -> Vec<S::Held<'_>> {
 }
 
 fn recurring_keys<'a>(name: &'static str, store: &'a impl Store<u64>) -> Side<'a> {
-    on_each(name, |index| store.release(black_box(store.grant(key(index)))))
+    on_each(name, |index| store.release(store.grant(key(index))))
 }
 
 fn new_keys<'a>(name: &'static str, store: &'a impl Store<u64>) -> Side<'a> {
     let mut random = fastrand::Rng::with_seed(0);
-    Side::repeat(name, move || store.release(black_box(store.grant(random.u64(..)))))
+    Side::repeat(name, move || store.release(store.grant(random.u64(..))))
 }
 
 fn checks<'a>(name: &'static str, store: &'a impl Store<u64>) -> Side<'a> {
     let held = hold_all(store);
     on_each(name, move |index| store.check(&held[index]))
+}
+
+/// Returns a side that increments a word with a CAS. No other thread uses the word, so it stays in the L1 cache.
+fn uncontended_cas(name: &'static str) -> Side<'static> {
+    let word = AtomicU64::new(0);
+    let mut count = 0;
+    Side::repeat(name, move || {
+        let word = black_box(&word);
+        // AcqRel: as in a grant. Relaxed on failure: it never fails.
+        let swapped = word.compare_exchange(count, count + 1, Ordering::AcqRel, Ordering::Relaxed);
+        assert!(swapped.is_ok());
+        count += 1;
+    })
 }

@@ -1,7 +1,6 @@
 //! A grant and a release of a key that never returns, against locked maps that remove a released key. Both are aged.
 
 use std::collections::VecDeque;
-use std::hint::black_box;
 use std::time::Duration;
 
 use bench_support::stores::{Maps, Store};
@@ -48,7 +47,7 @@ fn released_at_once(store: &impl Store<u64>, threads: usize) -> impl Fn(u64) -> 
     move |operations| {
         together(threads, operations, |_| {
             let mut random = fastrand::Rng::new();
-            move || store.release(black_box(store.grant(random.u64(..))))
+            move || store.release(store.grant(random.u64(..)))
         })
     }
 }

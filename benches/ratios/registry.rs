@@ -7,7 +7,7 @@ use bench_support::leases::{Keys, TERM};
 use bench_support::threads::together;
 use bench_support::workload::BenchKey;
 use dashmap::DashMap;
-use leasehold::registry::Registry;
+use leasehold::registry::{Provider, Registration, Registry};
 use leasehold::table::DefaultHashBuilder;
 
 use crate::measure::{Pace, Round, Side, compare, order};
@@ -27,8 +27,7 @@ fn with_keys<K: BenchKey>(report: &Report, pace: Pace, kind: &str) {
     let keys = K::first(ENTRIES);
     let registry = Registry::<K, u64>::default();
     let node = registry.provider("node", TERM);
-    let register = |key: K| node.register(key, 0).wait().expect("the key is free");
-    let _registrations = Vec::from_iter(keys.iter().cloned().map(register));
+    let _registrations = Vec::from_iter(keys.iter().map(|key| register(&node, key.clone())));
     let mut map = DashMap::with_hasher_and_shard_amount(DefaultHashBuilder::default(), STRIPES);
     map.extend(keys.iter().map(|key| (key.clone(), Arc::new(0_u64))));
 
@@ -40,7 +39,7 @@ fn with_keys<K: BenchKey>(report: &Report, pace: Pace, kind: &str) {
         let value = map.get(&keys[index]).expect("it was inserted").clone();
         black_box(*value);
     };
-    let cycle = |number: u64| drop(register(K::from_number(number)));
+    let cycle = |number: u64| drop(register(&node, K::from_number(number)));
     let their_cycle = |number: u64| {
         let key = K::from_number(number);
         map.insert(key.clone(), Arc::new(0));
@@ -63,6 +62,11 @@ fn with_keys<K: BenchKey>(report: &Report, pace: Pace, kind: &str) {
     let ours = Contender { name: "ours", get: &get, cycle: &cycle };
     let peer = Contender { name: "dashmap", get: &their_get, cycle: &their_cycle };
     stalls(report, pace, kind, [ours, peer]);
+}
+
+#[inline(always)]
+fn register<K: BenchKey>(node: &Provider<K, u64>, key: K) -> Registration<K, u64> {
+    node.register(key, 0).wait().expect("the key is free")
 }
 
 /// Returns a side whose threads look up random entries.

@@ -1,7 +1,6 @@
 //! Readers, writers, permits and pairs of keys, against the fastest map of locks that removes idle
 //! entries. The peers have our hasher, and the 128 shards that they would choose on 32 CPUs.
 
-use std::hint::black_box;
 use std::sync::Arc;
 
 use bench_support::leases::TERM;
@@ -17,24 +16,21 @@ use crate::measure::{Pace, Side, compare};
 use crate::report::Report;
 use crate::values::side;
 
-struct Entries<V>(DashMap<u64, Arc<V>, RandomState>, fn() -> V);
+struct Entries<V, F>(DashMap<u64, Arc<V>, RandomState>, F);
 
-impl<V> Entries<V> {
-    fn new(make: fn() -> V) -> Self {
+impl<V, F: Fn() -> V> Entries<V, F> {
+    fn new(make: F) -> Self {
         Self(DashMap::with_hasher_and_shard_amount(RandomState::default(), SHARDS), make)
     }
 
     /// Uses a key's entry, and removes it if it is idle then.
+    #[inline(always)]
     fn with(&self, key: u64, work: impl FnOnce(&V)) {
         let entry = self.0.entry(key).or_insert_with(|| Arc::new(self.1())).clone();
         work(&entry);
         drop(entry);
         self.0.remove_if(&key, |_, entry| Arc::strong_count(entry) == 1);
     }
-}
-
-fn unlock<G>(guard: G) {
-    drop(black_box(guard));
 }
 
 pub(crate) fn requests(report: &Report, pace: Pace) {
@@ -52,10 +48,10 @@ pub(crate) fn requests(report: &Report, pace: Pace) {
         }
 
         let (lock, locks) = (KeyedRwLock::<u64>::new(), Entries::new(RwLock::<()>::default));
-        let read = |key| unlock(lock.read(key).wait());
-        let write = |key| unlock(lock.write(key).wait());
-        let their_read = |key| locks.with(key, |it| unlock(it.read()));
-        let their_write = |key| locks.with(key, |it| unlock(it.write()));
+        let read = |key| drop(lock.read(key).wait());
+        let write = |key| drop(lock.write(key).wait());
+        let their_read = |key| locks.with(key, |it| drop(it.read()));
+        let their_write = |key| locks.with(key, |it| drop(it.write()));
         run!("read", read, "dashmap", their_read);
         run!("write", write, "dashmap", their_write);
         run!("read_4_keys", |key| read(key % 4), "dashmap", |key| their_read(key % 4));
@@ -63,9 +59,9 @@ pub(crate) fn requests(report: &Report, pace: Pace) {
 
         let leases = Leases::<u64>::default();
         let (me, semaphores) = (leases.holder("worker", TERM), Entries::new(|| Semaphore::new(4)));
-        let permit = |key| unlock(me.permit(key, 4).wait().expect("a slot is free"));
+        let permit = |key| drop(me.permit(key, 4).wait().expect("a slot is free"));
         let their_permit =
-            |key| semaphores.with(key, |it| unlock(it.try_acquire().expect("a slot is free")));
+            |key| semaphores.with(key, |it| drop(it.try_acquire().expect("a slot is free")));
         run!("permit", permit, "dashmap", their_permit);
 
         let lock = KeyedLock::<u64>::new();
@@ -74,7 +70,7 @@ pub(crate) fn requests(report: &Report, pace: Pace) {
             SHARDS,
             RandomState::default(),
         );
-        let their_pair = |key: u64| unlock((map.entry(key.min(!key)), map.entry(key.max(!key))));
-        run!("pair", |key| unlock(lock.lock_all([key, !key]).wait()), "lockmap", their_pair);
+        let their_pair = |key: u64| drop((map.entry(key.min(!key)), map.entry(key.max(!key))));
+        run!("pair", |key| drop(lock.lock_all([key, !key]).wait()), "lockmap", their_pair);
     }
 }

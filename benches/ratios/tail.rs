@@ -96,7 +96,7 @@ impl Subject {
 
     fn build(self) -> Request {
         fn of_store(store: impl Store<u64> + 'static) -> Request {
-            Box::new(move |key| store.release(black_box(store.grant(key))))
+            Box::new(move |key| store.release(store.grant(key)))
         }
         match self {
             Self::Leases => of_store(Holder::open()),
@@ -104,13 +104,13 @@ impl Subject {
             Self::Dashmap => of_store(Dashmap::with_shards(SHARDS)),
             Self::Lock => {
                 let lock = KeyedLock::<u64>::new();
-                Box::new(move |key| drop(black_box(lock.lock(key).wait())))
+                Box::new(move |key| drop(lock.lock(key).wait()))
             }
             Self::Lockmap => {
                 let hasher = RandomState::default();
                 let map: LockMap<u64, (), _> =
                     LockMap::with_capacity_and_shard_amount_and_hasher(0, SHARDS, hasher);
-                Box::new(move |key| drop(black_box(map.entry(key))))
+                Box::new(move |key| drop(map.entry(key)))
             }
             Self::NoLock => Box::new(|key| _ = black_box(key)),
         }

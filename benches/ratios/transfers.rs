@@ -104,6 +104,7 @@ impl<M: Default> Mutexes<M> {
         Self((0..keys).map(|index| (key(index), Arc::default())).collect())
     }
 
+    #[inline(always)]
     fn in_order(&self, [from, to]: [u64; 2]) -> [Arc<M>; 2] {
         [from.min(to), from.max(to)].map(|key| self.0.get(&key).expect("it was inserted").clone())
     }

@@ -125,6 +125,7 @@ fn flights(threads: usize, pace: Pace) -> Vec<(&'static str, Figure)> {
     compare(sides, pace)
 }
 
+#[inline(always)]
 fn fly<E>(expected: u64, call: impl Future<Output = Result<u64, E>>) {
     let mut call = pin!(call);
     // The peer's map is behind an async mutex, so with two threads it may need further polls.

@@ -75,6 +75,7 @@ impl<K: Key, V, C: Clock> Heaps<K, V, C> {
     }
 
     /// Inserts a new key, and returns its token.
+    #[inline(always)]
     pub fn insert(&self, key: K, value: V, ttl: Duration) -> u64 {
         let deadline = self.clock.now() + self.clock.rate().ticks_floor(ttl);
         let Shard { entries, heap, tokens } = &mut *self.shards.lock(&key);
@@ -88,6 +89,7 @@ impl<K: Key, V, C: Clock> Heaps<K, V, C> {
         *tokens
     }
 
+    #[inline(always)]
     pub fn remove(&self, key: &K, token: u64) -> Option<V> {
         let now = self.clock.now();
         let entries = &mut self.shards.lock(key).entries;
@@ -96,6 +98,7 @@ impl<K: Key, V, C: Clock> Heaps<K, V, C> {
     }
 
     /// Passes a live entry to `act`, with the deadline that a renewal would give it.
+    #[inline(always)]
     pub fn with<R>(&self, key: &K, act: impl FnOnce(&mut Entry<V>, u64) -> R) -> Option<R> {
         let now = self.clock.now();
         let mut shard = self.shards.lock(key);
@@ -104,6 +107,7 @@ impl<K: Key, V, C: Clock> Heaps<K, V, C> {
     }
 
     /// Renews an entry, and asserts that its deadline moves. Returns `false` if it has expired.
+    #[inline(always)]
     pub fn move_deadline(&self, key: &K, token: u64) -> bool {
         let renewed = self.with(key, |entry, deadline| {
             assert!(entry.token == token && entry.deadline < deadline);

@@ -56,7 +56,7 @@ impl<'a, S: Store<u64>> Worker<'a, S> {
         Self { store, held, random }
     }
 
-    #[inline]
+    #[inline(always)]
     fn request(&mut self) {
         let checked = self.random.usize(..self.held.len());
         self.store.check(&self.held[checked]);

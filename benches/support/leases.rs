@@ -53,9 +53,18 @@ pub trait Leases<K: Key>: Sync + Sized {
     /// Gives up the result of a grant, and releases the lease by its key and token.
     ///
     /// The default suits the peers, whose every release looks up the key.
-    #[inline]
+    #[inline(always)]
     fn release_by_key(&self, _key: &K, held: Self::Held<'_>) {
         self.release(held);
+    }
+
+    /// Requests a lease for [`TERM`], and returns a guard. Returns `None` if the request was rejected.
+    ///
+    /// The default suits the peers, whose grants do not release themselves.
+    #[inline(always)]
+    fn guard<'a>(&'a self, key: &'a K, holder: HolderId) -> Option<impl Guard> {
+        let held = self.acquire(key, holder, TERM).ok()?;
+        Some(PeerGuard { leases: self, held: Some(held) })
     }
 
     /// Returns the number of expired leases that it has ended, if it counts them.
@@ -65,7 +74,7 @@ pub trait Leases<K: Key>: Sync + Sized {
 
     /// Grants a lease, reads its token, because a lease without a token protects nothing, and releases it. Returns
     /// false if the request was refused.
-    #[inline]
+    #[inline(always)]
     fn grant_and_release(&self, key: &K, holder: HolderId) -> bool {
         match self.acquire(key, holder, TERM) {
             Ok(held) => {
@@ -105,7 +114,7 @@ impl<K: Key> Leases<K> for LeaseTable<K> {
         table_with_room(keys).build().expect("settings that agree")
     }
 
-    #[inline]
+    #[inline(always)]
     fn acquire<'a>(
         &'a self,
         key: &'a K,
@@ -115,34 +124,74 @@ impl<K: Key> Leases<K> for LeaseTable<K> {
         self.try_acquire(key, holder, term)
     }
 
-    #[inline]
+    #[inline(always)]
     fn token(held: &LeaseGuard<'_, K>) -> Token {
         held.token()
     }
 
-    #[inline]
+    #[inline(always)]
     fn renew(&self, held: &LeaseGuard<'_, K>) -> bool {
         held.renew(TERM).is_ok()
     }
 
-    #[inline]
+    #[inline(always)]
     fn renew_by_key(&self, key: &K, token: Token) -> bool {
         LeaseTable::renew_by_key(self, key, token, TERM).is_ok()
     }
 
-    #[inline]
+    #[inline(always)]
     fn release(&self, held: LeaseGuard<'_, K>) {
         held.release().expect("the term is longer than any run");
     }
 
-    #[inline]
+    #[inline(always)]
     fn release_by_key(&self, key: &K, held: LeaseGuard<'_, K>) {
         let released = LeaseTable::release_by_key(self, key, held.into_grant().token());
         released.expect("the term is longer than any run");
     }
 
+    #[inline(always)]
+    fn guard<'a>(&'a self, key: &'a K, holder: HolderId) -> Option<impl Guard> {
+        self.try_acquire(key, holder, TERM).ok()
+    }
+
     fn expirations(&self) -> Option<u64> {
         Some(self.stats().expirations)
+    }
+}
+
+/// Releases a lease when it is dropped.
+pub trait Guard {
+    fn token(&self) -> impl Copy;
+}
+
+impl<K: Key> Guard for LeaseGuard<'_, K> {
+    #[inline(always)]
+    fn token(&self) -> impl Copy {
+        LeaseGuard::token(self)
+    }
+}
+
+/// Has three words: the map, a borrowed key and the token.
+struct PeerGuard<'a, K: Key, L: Leases<K>> {
+    leases: &'a L,
+    /// Only the drop takes it.
+    held: Option<L::Held<'a>>,
+}
+
+impl<K: Key, L: Leases<K>> Guard for PeerGuard<'_, K, L> {
+    #[inline(always)]
+    fn token(&self) -> impl Copy {
+        L::token(self.held.as_ref().expect("it is held until the drop"))
+    }
+}
+
+impl<K: Key, L: Leases<K>> Drop for PeerGuard<'_, K, L> {
+    #[inline(always)]
+    fn drop(&mut self) {
+        if let Some(held) = self.held.take() {
+            self.leases.release(held);
+        }
     }
 }
 
@@ -152,13 +201,13 @@ pub fn table_with_room<K: Key>(keys: usize) -> Builder<K> {
 }
 
 /// Returns the holder id of a thread.
-#[inline]
+#[inline(always)]
 pub fn holder(thread: usize) -> HolderId {
     HolderId::new(thread as u64 + 1).expect("a small number other than 0")
 }
 
 /// Returns the key with this index. Neighbours are far apart, like keys in real use.
-#[inline]
+#[inline(always)]
 pub fn key(index: usize) -> u64 {
     (index as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15)
 }
@@ -187,12 +236,12 @@ impl Keys {
         Self { state, first: among.start, count: among.len() as u64 }
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn draw(&mut self) -> u64 {
         key(self.draw_index())
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn draw_index(&mut self) -> usize {
         self.state ^= self.state << 13;
         self.state ^= self.state >> 7;

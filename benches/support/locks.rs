@@ -4,7 +4,6 @@
 //! the other peers take no hasher.
 
 use std::fmt::Debug;
-use std::hint::black_box;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -132,7 +131,7 @@ pub trait Subject<K>: Sync {
 
 impl<K, L: KeyedLock<K>> Subject<K> for L {
     fn cycle(&self, thread: usize, key: &K) {
-        drop(black_box(self.guard(thread, key)));
+        let _guard = self.guard(thread, key);
     }
 
     fn hold(&self, thread: usize, key: &K, work: &mut dyn FnMut()) {
@@ -161,48 +160,56 @@ trait KeyedLock<K>: Sync {
 }
 
 impl<K: Key + Debug> KeyedLock<K> for Holder<K> {
+    #[inline(always)]
     fn guard<'a>(&'a self, _: usize, key: &'a K) -> impl Sized + 'a {
         self.acquire(key).wait().expect("there is no timeout")
     }
 }
 
 impl<K: Key + Debug> KeyedLock<K> for Vec<Holder<K>> {
+    #[inline(always)]
     fn guard<'a>(&'a self, thread: usize, key: &'a K) -> impl Sized + 'a {
         self[thread].guard(thread, key)
     }
 }
 
 impl<K: Key + Debug> KeyedLock<K> for Leases<K> {
+    #[inline(always)]
     fn guard<'a>(&'a self, _: usize, key: &'a K) -> impl Sized + 'a {
         self.holder("request", TERM).acquire(key).wait().expect("there is no timeout")
     }
 }
 
 impl<K: Key> KeyedLock<K> for leasehold::KeyedLock<K> {
+    #[inline(always)]
     fn guard<'a>(&'a self, _: usize, key: &'a K) -> impl Sized + 'a {
         self.lock(key).wait()
     }
 }
 
 impl<K: Key> KeyedLock<K> for lockmap::LockMap<K, ()> {
+    #[inline(always)]
     fn guard<'a>(&'a self, _: usize, key: &'a K) -> impl Sized + 'a {
         self.entry(key.clone())
     }
 }
 
 impl<K: Key> KeyedLock<K> for lockable::LockPool<K> {
+    #[inline(always)]
     fn guard<'a>(&'a self, _: usize, key: &'a K) -> impl Sized + 'a {
         self.blocking_lock(key.clone())
     }
 }
 
 impl<K: Key> KeyedLock<K> for key_mutex::KeyMutex<K, ()> {
+    #[inline(always)]
     fn guard<'a>(&'a self, _: usize, key: &'a K) -> impl Sized + 'a {
         self.lock(key.clone())
     }
 }
 
 impl<K: Key> KeyedLock<K> for keyed_lock::sync::KeyedLock<K> {
+    #[inline(always)]
     fn guard<'a>(&'a self, _: usize, key: &'a K) -> impl Sized + 'a {
         self.lock(key.clone())
     }
@@ -211,6 +218,7 @@ impl<K: Key> KeyedLock<K> for keyed_lock::sync::KeyedLock<K> {
 type MutexMap<K> = DashMap<K, Arc<parking_lot::Mutex<()>>, RandomState>;
 
 impl<K: Key> KeyedLock<K> for MutexMap<K> {
+    #[inline(always)]
     fn guard<'a>(&'a self, _: usize, key: &'a K) -> impl Sized + 'a {
         let mutex = self.entry(key.clone()).or_default().clone();
         // A tuple drops its fields in order, so the mutex is unlocked first.
@@ -222,7 +230,7 @@ impl<K: Key> KeyedLock<K> for MutexMap<K> {
 struct Locked(Arc<parking_lot::Mutex<()>>);
 
 impl Locked {
-    #[inline]
+    #[inline(always)]
     fn new(mutex: Arc<parking_lot::Mutex<()>>) -> Self {
         std::mem::forget(mutex.lock());
         Self(mutex)
@@ -230,7 +238,7 @@ impl Locked {
 }
 
 impl Drop for Locked {
-    #[inline]
+    #[inline(always)]
     fn drop(&mut self) {
         // SAFETY: `new` locked the mutex and forgot the guard. No benchmark moves a guard to another thread.
         unsafe { self.0.force_unlock() }
@@ -240,6 +248,7 @@ impl Drop for Locked {
 struct RemoveIfIdle<'a, K: Key>(&'a MutexMap<K>, &'a K);
 
 impl<K: Key> Drop for RemoveIfIdle<'_, K> {
+    #[inline(always)]
     fn drop(&mut self) {
         self.0.remove_if(self.1, |_, mutex| Arc::strong_count(mutex) == 1);
     }
@@ -248,6 +257,7 @@ impl<K: Key> Drop for RemoveIfIdle<'_, K> {
 struct Leaky<K>(MutexMap<K>);
 
 impl<K: Key> KeyedLock<K> for Leaky<K> {
+    #[inline(always)]
     fn guard<'a>(&'a self, _: usize, key: &'a K) -> impl Sized + 'a {
         let known = self.0.get(key).map(|mutex| mutex.clone());
         Locked::new(known.unwrap_or_else(|| self.0.entry(key.clone()).or_default().clone()))

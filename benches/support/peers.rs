@@ -39,14 +39,14 @@ impl Time {
     }
 
     /// Returns the present tick, and the term in ticks.
-    #[inline]
+    #[inline(always)]
     fn now_and(&self, term: Duration) -> (u64, u64) {
         let ticks = self.rate.ticks_floor(term);
         assert!(ticks != 0, "the term is zero");
         (self.clock.now(), ticks)
     }
 
-    #[inline]
+    #[inline(always)]
     fn refusal(&self, (holder, token, ticks): Refused) -> Refusal {
         (holder, token, self.rate.duration_ceil(ticks))
     }
@@ -61,7 +61,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    #[inline]
+    #[inline(always)]
     fn grant(&mut self, now: u64, ticks: u64, holder: HolderId) -> Result<u64, Refused> {
         if now <= self.deadline {
             return Err((self.holder, self.token, self.deadline + 1 - now));
@@ -72,7 +72,7 @@ impl Entry {
     }
 
     /// Moves the deadline, if the lease with this token is still valid.
-    #[inline]
+    #[inline(always)]
     fn renew(&mut self, token: u64, now: u64, ticks: u64) -> bool {
         let is_valid = self.token == token && now < self.deadline;
         if is_valid {
@@ -82,7 +82,7 @@ impl Entry {
     }
 
     /// Releases the lease, if the token is the newest one.
-    #[inline]
+    #[inline(always)]
     fn release(&mut self, token: u64) {
         if self.token == token {
             self.deadline = 0;
@@ -123,7 +123,7 @@ impl<K: Key, M: LockedMap<K>> Leases<K> for Locked<M> {
         Self { map: M::with_room(keys), time: Time::new() }
     }
 
-    #[inline]
+    #[inline(always)]
     fn acquire<'a>(
         &'a self,
         key: &'a K,
@@ -135,23 +135,23 @@ impl<K: Key, M: LockedMap<K>> Leases<K> for Locked<M> {
         Ok((key, granted.map_err(|refused| self.time.refusal(refused))?))
     }
 
-    #[inline]
+    #[inline(always)]
     fn token(&(_, token): &Ticket<'_, K>) -> u64 {
         token
     }
 
-    #[inline]
+    #[inline(always)]
     fn renew(&self, &(key, token): &Ticket<'_, K>) -> bool {
         self.renew_by_key(key, token)
     }
 
-    #[inline]
+    #[inline(always)]
     fn renew_by_key(&self, key: &K, token: u64) -> bool {
         let (now, ticks) = self.time.now_and(TERM);
         self.map.visit(key, |entry| entry.renew(token, now, ticks))
     }
 
-    #[inline]
+    #[inline(always)]
     fn release(&self, (key, token): Ticket<'_, K>) {
         self.map.visit(key, |entry| entry.release(token));
     }
@@ -167,7 +167,7 @@ impl<K: Key> LockedMap<K> for DashMap<K, Entry, DefaultHashBuilder> {
         Self::with_capacity_and_hasher(keys, DefaultHashBuilder::default())
     }
 
-    #[inline]
+    #[inline(always)]
     fn visit<R>(&self, key: &K, act: impl Fn(&mut Entry) -> R) -> R {
         match self.get_mut(key) {
             Some(mut entry) => act(&mut entry),
@@ -186,7 +186,7 @@ impl<K: Key> LockedMap<K> for scc::HashMap<K, Entry, DefaultHashBuilder> {
         Self::with_capacity_and_hasher(keys, DefaultHashBuilder::default())
     }
 
-    #[inline]
+    #[inline(always)]
     fn visit<R>(&self, key: &K, act: impl Fn(&mut Entry) -> R) -> R {
         match self.update_sync(key, |_, entry| act(entry)) {
             Some(result) => result,
@@ -207,7 +207,7 @@ impl<K: Key> LockedMap<K> for Maps64<K> {
         Self::new(|| HashMap::with_capacity_and_hasher(keys / 64, DefaultHashBuilder::default()))
     }
 
-    #[inline]
+    #[inline(always)]
     fn visit<R>(&self, key: &K, act: impl Fn(&mut Entry) -> R) -> R {
         let mut map = self.lock(key);
         match map.get_mut(key) {
@@ -244,7 +244,7 @@ impl<K: Key> Leases<K> for Papaya<K> {
         Self { map, time: Time::new() }
     }
 
-    #[inline]
+    #[inline(always)]
     fn acquire<'a>(
         &'a self,
         key: &'a K,
@@ -261,23 +261,23 @@ impl<K: Key> Leases<K> for Papaya<K> {
         Ok((key, granted.map_err(|refused| self.time.refusal(refused))?))
     }
 
-    #[inline]
+    #[inline(always)]
     fn token(&(_, token): &Ticket<'_, K>) -> u64 {
         token
     }
 
-    #[inline]
+    #[inline(always)]
     fn renew(&self, &(key, token): &Ticket<'_, K>) -> bool {
         self.renew_by_key(key, token)
     }
 
-    #[inline]
+    #[inline(always)]
     fn renew_by_key(&self, key: &K, token: u64) -> bool {
         let (now, ticks) = self.time.now_and(TERM);
         self.map.pin().get(key).is_some_and(|entry| entry.renew(token, now, ticks))
     }
 
-    #[inline]
+    #[inline(always)]
     fn release(&self, (key, token): Ticket<'_, K>) {
         if let Some(entry) = self.map.pin().get(key) {
             entry.release(token);
@@ -299,7 +299,7 @@ impl AtomicEntry {
     const CLAIMED: u64 = 1;
     const HELD: u64 = 2;
 
-    #[inline]
+    #[inline(always)]
     fn grant(&self, now: u64, ticks: u64, holder: HolderId) -> Result<u64, Refused> {
         loop {
             // Acquire: pairs with the release store of `HELD` below, for the fields.
@@ -341,7 +341,7 @@ impl AtomicEntry {
     }
 
     /// Moves the deadline, if the lease with this token is still valid.
-    #[inline]
+    #[inline(always)]
     fn renew(&self, token: u64, now: u64, ticks: u64) -> bool {
         let held = token * 4 + Self::HELD;
         let claimed = token * 4 + Self::CLAIMED;
@@ -363,7 +363,7 @@ impl AtomicEntry {
     }
 
     /// Releases the lease, if the token is the newest one.
-    #[inline]
+    #[inline(always)]
     fn release(&self, token: u64) {
         let (held, vacant) = (token * 4 + Self::HELD, token * 4 + Self::VACANT);
         // Release: what the holder did comes before the next grant, which acquires. Relaxed on failure: the lease was

@@ -6,7 +6,10 @@ use std::mem;
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::leases::{Keys, Leases, TERM, holder};
+use leasehold::Key;
+use leasehold::table::HolderId;
+
+use crate::leases::{Guard, Keys, Leases, TERM, holder};
 use crate::threads::together;
 use crate::workload::BenchKey;
 
@@ -19,6 +22,8 @@ pub enum Operation {
     GrantRelease,
     /// The same, with a release by key and token.
     GrantReleaseByKey,
+    /// The same, with a guard that one function returns and another takes by value.
+    GrantReleasePassed,
     /// Renews a random lease of this thread, through the result of its grant.
     Renew,
     /// Renews a random lease of this thread, by its key and token.
@@ -30,9 +35,10 @@ pub enum Operation {
 }
 
 impl Operation {
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::GrantRelease,
         Self::GrantReleaseByKey,
+        Self::GrantReleasePassed,
         Self::Renew,
         Self::RenewByKey,
         Self::Reject,
@@ -43,6 +49,7 @@ impl Operation {
         match self {
             Self::GrantRelease => "grant_release",
             Self::GrantReleaseByKey => "grant_release_by_key",
+            Self::GrantReleasePassed => "grant_release_passed",
             Self::Renew => "renew",
             Self::RenewByKey => "renew_by_key",
             Self::Reject => "reject",
@@ -67,6 +74,7 @@ impl<K: BenchKey> Batch<'_, K> {
         match operation {
             Operation::GrantRelease => self.grants(leases),
             Operation::GrantReleaseByKey => self.grants_by_key(leases),
+            Operation::GrantReleasePassed => self.passed_guards(leases),
             Operation::Renew => self.while_held(leases, |held| self.renewals(leases, held)),
             Operation::RenewByKey => {
                 self.while_held(leases, |held| self.renewals_by_key(leases, held))
@@ -99,6 +107,20 @@ impl<K: BenchKey> Batch<'_, K> {
                     Ok(held) => leases.release_by_key(key, held),
                     // On one thread, this means that an earlier release has left the key held.
                     Err(_) => assert!(self.threads > 1, "{}: rejected a free key", L::NAME),
+                }
+            }
+        })
+    }
+
+    fn passed_guards<L: Leases<K>>(&self, leases: &L) -> Duration {
+        together(self.threads, self.operations, |thread| {
+            let mut random = Keys::new(0..self.keys.len(), self.seed, thread);
+            let holder = holder(thread);
+            move || {
+                let key = K::pick(self.keys, random.draw_index());
+                match return_guard(leases, key.borrow(), holder) {
+                    Some(guard) => consume_guard(guard),
+                    None => assert!(self.threads > 1, "{}: rejected a free key", L::NAME),
                 }
             }
         })
@@ -181,4 +203,20 @@ impl<K: BenchKey> Batch<'_, K> {
         let count = self.keys.len() / self.threads;
         thread * count..(thread + 1) * count
     }
+}
+
+/// Never inlined, so that every side's guard crosses a function boundary.
+#[inline(never)]
+fn return_guard<'a, K: Key, L: Leases<K>>(
+    leases: &'a L,
+    key: &'a K,
+    holder: HolderId,
+) -> Option<impl Guard> {
+    leases.guard(key, holder)
+}
+
+/// Reads the token, and releases the lease. Never inlined, like [`return_guard`].
+#[inline(never)]
+fn consume_guard(guard: impl Guard) {
+    black_box(guard.token());
 }

@@ -32,14 +32,17 @@ pub trait Store<K>: Sync {
 impl<K: Key> Store<K> for Sessions<K, Value> {
     type Token = SessionToken;
 
+    #[inline(always)]
     fn open(&self, key: K) -> SessionToken {
         self.try_insert(key, Value::default(), TTL).expect("the key is new")
     }
 
+    #[inline(always)]
     fn renew(&self, key: &K, token: SessionToken) -> bool {
         self.renew(key, token, TTL).is_ok()
     }
 
+    #[inline(always)]
     fn touch(&self, key: &K, token: SessionToken) -> bool {
         let touched = self.with(key, |mut session| {
             session[0] += 1;
@@ -48,14 +51,17 @@ impl<K: Key> Store<K> for Sessions<K, Value> {
         touched == Ok(true)
     }
 
+    #[inline(always)]
     fn upsert(&self, key: &K) -> bool {
         self.upsert(key, TTL, |value| value.get_or_insert_default()[0] += 1).is_ok()
     }
 
+    #[inline(always)]
     fn read(&self, key: &K) -> Option<u64> {
         self.read(key, |value| value[0])
     }
 
+    #[inline(always)]
     fn close(&self, key: &K, token: SessionToken) -> Option<Value> {
         self.remove(key, token).ok()
     }
@@ -64,16 +70,19 @@ impl<K: Key> Store<K> for Sessions<K, Value> {
 impl<K: Key> Store<K> for Heaps<K, Value> {
     type Token = u64;
 
+    #[inline(always)]
     fn open(&self, key: K) -> u64 {
         self.insert(key, Value::default(), TTL)
     }
 
+    #[inline(always)]
     fn renew(&self, key: &K, token: u64) -> bool {
         let renew =
             |it: &mut Entry<Value>, deadline| (it.token == token).then(|| it.deadline = deadline);
         self.with(key, renew).flatten().is_some()
     }
 
+    #[inline(always)]
     fn touch(&self, key: &K, token: u64) -> bool {
         let touch = |entry: &mut Entry<Value>, deadline| {
             entry.value[0] += 1;
@@ -82,6 +91,7 @@ impl<K: Key> Store<K> for Heaps<K, Value> {
         self.with(key, touch).flatten().is_some()
     }
 
+    #[inline(always)]
     fn upsert(&self, key: &K) -> bool {
         let touch = |entry: &mut Entry<Value>, deadline| {
             entry.value[0] += 1;
@@ -90,10 +100,12 @@ impl<K: Key> Store<K> for Heaps<K, Value> {
         self.with(key, touch).is_some()
     }
 
+    #[inline(always)]
     fn read(&self, key: &K) -> Option<u64> {
         self.with(key, |entry, _| entry.value[0])
     }
 
+    #[inline(always)]
     fn close(&self, key: &K, token: u64) -> Option<Value> {
         self.remove(key, token)
     }
@@ -111,26 +123,32 @@ pub fn moka<K: Key>(ttl: Duration) -> Moka<K> {
 impl<K: Key> Store<K> for Moka<K> {
     type Token = ();
 
+    #[inline(always)]
     fn open(&self, key: K) {
         self.insert(key, Arc::default());
     }
 
+    #[inline(always)]
     fn renew(&self, key: &K, (): ()) -> bool {
         self.get(key).is_some()
     }
 
+    #[inline(always)]
     fn touch(&self, key: &K, (): ()) -> bool {
         self.upsert(key)
     }
 
+    #[inline(always)]
     fn upsert(&self, key: &K) -> bool {
         self.get(key).map(|value| value.lock()[0] += 1).is_some()
     }
 
+    #[inline(always)]
     fn read(&self, key: &K) -> Option<u64> {
         self.get(key).map(|value| value.lock()[0])
     }
 
+    #[inline(always)]
     fn close(&self, key: &K, (): ()) -> Option<Value> {
         self.remove(key).map(|value| *value.lock())
     }
@@ -188,7 +206,7 @@ struct Client<K, T> {
 
 impl<K: Key, T: Copy> Client<K, T> {
     /// Makes a call on the next session.
-    #[inline]
+    #[inline(always)]
     fn call(&mut self, store: &impl Store<K, Token = T>, call: Call, key: fn(u64) -> K) {
         let Client { sessions, at, next_key } = self;
         *at = if *at + 1 == sessions.len() { 0 } else { *at + 1 };

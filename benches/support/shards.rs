@@ -22,7 +22,7 @@ impl<T, const N: usize> Shards<T, N> {
     }
 
     /// Locks the shard of a key.
-    #[inline]
+    #[inline(always)]
     pub fn lock(&self, key: &impl Hash) -> MutexGuard<'_, T> {
         self.shards[(self.hasher.hash_one(key) >> 32) as usize % N].lock()
     }

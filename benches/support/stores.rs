@@ -25,7 +25,7 @@ pub trait Store<K>: Sync {
     fn grant(&self, key: K) -> Self::Held<'_>;
     fn check(&self, held: &Self::Held<'_>);
 
-    #[inline]
+    #[inline(always)]
     fn release(&self, held: Self::Held<'_>) {
         drop(held);
     }
@@ -39,12 +39,12 @@ impl<K: Key> Store<K> for Holder<K> {
         Leases::default().holder("worker", TERM)
     }
 
-    #[inline]
+    #[inline(always)]
     fn grant(&self, key: K) -> Lease<K> {
         self.acquire(key).wait().unwrap_or_else(|_| panic!("the key is free"))
     }
 
-    #[inline]
+    #[inline(always)]
     fn check(&self, held: &Lease<K>) {
         held.check().expect("it is held");
     }
@@ -58,12 +58,12 @@ impl<K: Key> Store<K> for LeaseTable<K> {
         Self::new()
     }
 
-    #[inline]
+    #[inline(always)]
     fn grant(&self, key: K) -> LeaseGuard<'_, K> {
         self.try_acquire(&key, holder(0), TERM).expect("the key is free")
     }
 
-    #[inline]
+    #[inline(always)]
     fn check(&self, held: &LeaseGuard<'_, K>) {
         held.check().expect("it is held");
     }
@@ -77,12 +77,12 @@ struct Entry {
 }
 
 impl Entry {
-    #[inline]
+    #[inline(always)]
     fn new(token: u64, deadline: u64) -> Self {
         Self { _holder: holder(0), token, deadline }
     }
 
-    #[inline]
+    #[inline(always)]
     fn check(&self, token: u64, now: u64) {
         assert!(self.token == token && now <= self.deadline);
     }
@@ -123,7 +123,7 @@ impl<K: Key> Store<K> for Maps<K> {
         Self { shards, time: Time::new() }
     }
 
-    #[inline]
+    #[inline(always)]
     fn grant(&self, key: K) -> (K, u64) {
         let deadline = self.time.clock.now() + self.time.term;
         let copy = key.clone();
@@ -133,14 +133,14 @@ impl<K: Key> Store<K> for Maps<K> {
         (key, *tokens)
     }
 
-    #[inline]
+    #[inline(always)]
     fn check(&self, (key, token): &(K, u64)) {
         let now = self.time.clock.now();
         let shard = self.shards.lock(key);
         shard.leases.get(key).expect("it is held").check(*token, now);
     }
 
-    #[inline]
+    #[inline(always)]
     fn release(&self, (key, token): (K, u64)) {
         let entry = self.shards.lock(&key).leases.remove(&key);
         assert!(entry.is_some_and(|entry| entry.token == token));
@@ -170,20 +170,20 @@ impl<K: Key> Store<K> for Dashmap<K> {
         Self::with_shards(SHARDS.max(4 * cores.next_power_of_two()))
     }
 
-    #[inline]
+    #[inline(always)]
     fn grant(&self, key: K) -> (K, u64) {
         let now = self.time.clock.now();
         assert!(self.leases.insert(key.clone(), Entry::new(now, now + self.time.term)).is_none());
         (key, now)
     }
 
-    #[inline]
+    #[inline(always)]
     fn check(&self, (key, token): &(K, u64)) {
         let now = self.time.clock.now();
         self.leases.get(key).expect("it is held").check(*token, now);
     }
 
-    #[inline]
+    #[inline(always)]
     fn release(&self, (key, token): (K, u64)) {
         assert!(self.leases.remove_if(&key, |_, entry| entry.token == token).is_some());
     }

@@ -24,7 +24,7 @@ pub trait BenchKey: Key + Debug {
     }
 
     /// Returns one of the [`first`](Self::first) keys.
-    #[inline]
+    #[inline(always)]
     fn pick(keys: &[Self], index: usize) -> impl Borrow<Self> {
         &keys[index]
     }
@@ -38,7 +38,7 @@ impl BenchKey for u64 {
     }
 
     /// Computes the key, because a load from a long list would add a cache miss.
-    #[inline]
+    #[inline(always)]
     fn pick(_: &[Self], index: usize) -> impl Borrow<Self> {
         key(index)
     }

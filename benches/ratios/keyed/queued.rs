@@ -74,6 +74,7 @@ impl<T> Peer<T> {
     }
 
     /// Takes only a read lock of the map if the key is known.
+    #[inline(always)]
     fn of(&self, key: u64, new: impl FnOnce() -> T) -> Arc<T> {
         let known = self.0.get(&key).map(|it| it.clone());
         known.unwrap_or_else(|| self.0.entry(key).or_insert_with(|| Arc::new(new())).clone())

@@ -125,10 +125,12 @@ impl Mutexes {
         Self { map: DashMap::default(), removes_idle }
     }
 
+    #[inline(always)]
     pub(super) fn of(&self, key: u64) -> Arc<tokio::sync::Mutex<()>> {
         self.map.entry(key).or_default().clone()
     }
 
+    #[inline(always)]
     pub(super) fn remove_if_idle(&self, key: u64) {
         self.map.remove_if(&key, |_, mutex| Arc::strong_count(mutex) == 1);
     }
