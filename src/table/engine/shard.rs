@@ -44,7 +44,7 @@ pub(crate) struct Limits {
     pub(crate) shallow_retention: u64,
     /// Whether a page replacement keeps only held keys, whatever the retention.
     pub(crate) evicts_idle: bool,
-    /// Whether the table is used only for [bound leases](super::bound).
+    /// Whether the table is used only for [bound leases](super::sessions).
     pub(crate) binds: bool,
     /// How far back the time of a new page reaches; see [`TickWindow`].
     pub(crate) reach: u64,

@@ -11,7 +11,7 @@ use crate::table::store::slot::{self, Slot};
 use crate::table::store::slot_ref::{AtomicSlotPtr, SlotPtr, SlotRef};
 use crate::table::store::word::{self, State, TICK_MAX, Word};
 
-/// Stands in [`Handle::since`] for a lease whose release the table reports. It is later than every tick of a page, so
+/// Stands in [`Handle::last_use`] for a lease whose release the table reports. It is later than every tick of a page, so
 /// that a release takes the slow path.
 const REPORTED: u64 = TICK_MAX;
 
