@@ -30,18 +30,18 @@
 //! | `khugepaged` refills purged memory to make huge pages. | `admin-guide/mm/transhuge.rst`, `max_ptes_none` | forbids them there |
 //! | A purge can clear the tags of a live block. | `arch/arm64/memory-tagging-extension.rst` | leaves tagged addresses alone |
 //! | On hugetlbfs, 5.18 to 6.0 round the length of a purge up. | `madvise_dontneed_free_valid_vma` in `mm/madvise.c` | purges nothing that rejects `MADV_COLD`, unless all memory does |
-//! | Advice about huge pages splits a mapping, even beyond the allocation's life. A process may have 65,530. | `max_map_count` in `proc_sys_vm(5)` | has a budget for it |
+//! | Advice about huge pages splits a mapping, even beyond the allocation's life. A process may have 65,530. | `max_map_count` in `proc_sys_vm(5)` | advises only large allocations |
+//! | A huge page can fill the padding with which the allocator aligns a block. | `admin-guide/mm/transhuge.rst`, `max_ptes_none` | ends an aligned block with a guard |
 
 pub(crate) mod simulated;
 
 use core::alloc::Layout;
 use core::ops::Range;
 use core::ptr::{self, NonNull};
-use std::{fs, io};
+use std::io;
 
 use self::simulated::NameWords;
 use crate::sync::IS_MODEL;
-use crate::sync::std_atomic::{AtomicUsize, CasLoop, Ordering};
 
 /// Whether this build stores zeros instead of calling the OS. Its OS pages have one byte, so each item can go alone.
 pub(crate) const IS_SIMULATED: bool = IS_MODEL || cfg!(any(miri, leasehold_tiny));
@@ -54,14 +54,17 @@ pub(crate) const IS_SUPPORTED: bool =
 /// system gives none, and nothing else changes.
 pub(crate) const HUGE_PAGE: usize = 2 << 20;
 
-/// A smaller allocation may be refilled after a purge. It is not worth two mappings, and its neighbours' huge page.
-const ADVISED_BYTES_MIN: usize = 64 << 10;
-/// No huge pages are forbidden while the process has so many mappings.
-const MAPPINGS_MAX: usize = 32_768;
-/// The same for an allocation below [`HUGE_PAGE`], so that many small ones leave room for the large ones.
-const MAPPINGS_MAX_IF_SMALL: usize = 8_192;
-/// The mappings are counted at the first request for some, and then once in so many.
-const RECOUNT_INTERVAL: usize = 512;
+/// A smaller allocation gets no advice, and may be refilled after a purge.
+///
+/// Advice costs two mappings, and the neighbours' huge pages. With a lower limit, many holders deny those to most of the
+/// heap. With a higher one, the kernel refills more of a table's early chunks.
+const ADVISED_BYTES_MIN: usize = 512 << 10;
+
+/// The size of the guard: an unused OS page that ends each allocation that asks for huge pages, and forbids them.
+///
+/// glibc leaves about [`HUGE_PAGE`] unused between two such allocations. A huge page there would include the guard, so the
+/// kernel leaves that padding empty. Where OS pages are larger, the guard gets no advice.
+pub(crate) const GUARD_BYTES: usize = if IS_SUPPORTED && !IS_SIMULATED { 4 << 10 } else { 0 };
 
 /// What [`advise`] tells the OS about some memory.
 #[derive(Clone, Copy)]
@@ -119,25 +122,6 @@ fn lacks_cold() -> bool {
     probe.is_err_and(|kind| kind != io::ErrorKind::OutOfMemory)
 }
 
-/// Takes the two mappings that one advice can add from the budget. Returns `false` if the process has `limit` already.
-///
-/// Advice that is repeated, or whose memory was unmapped, has added none. Only a count can tell, so each corrects the sum.
-#[inline]
-fn take_mappings(limit: usize) -> bool {
-    static REQUESTS: AtomicUsize = AtomicUsize::new(0);
-    static MAPPINGS: AtomicUsize = AtomicUsize::new(0);
-    // Relaxed: it publishes nothing.
-    if REQUESTS.fetch_add(1, Ordering::Relaxed) % RECOUNT_INTERVAL == 0 {
-        if let Ok(maps) = fs::read("/proc/self/maps") {
-            // Relaxed: the next count finds the advice that this one overwrites.
-            MAPPINGS.store(maps.split(|byte| *byte == b'\n').count(), Ordering::Relaxed);
-        }
-    }
-    let take = |mappings| (mappings < limit).then_some(mappings + 2);
-    // Relaxed, both: it publishes nothing.
-    MAPPINGS.cas_loop(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
-}
-
 /// Returns whether a huge page has no room for more than `len` items.
 #[inline]
 fn fills_huge_page(item_bytes: usize, len: usize) -> bool {
@@ -147,9 +131,14 @@ fn fills_huge_page(item_bytes: usize, len: usize) -> bool {
 /// Returns the layout of `len` items. With `huge_pages`, it suits [`Items::ask_for_huge_pages`].
 #[inline]
 pub(crate) fn layout_of(item_bytes: usize, align: usize, len: usize, huge_pages: bool) -> Layout {
-    let least = if huge_pages && fills_huge_page(item_bytes, len) { HUGE_PAGE } else { 1 };
-    Layout::from_size_align((item_bytes * len).max(least), align.max(least))
-        .expect("the items are no larger than an allocation can be")
+    let bytes = item_bytes * len;
+    let layout = if huge_pages && fills_huge_page(item_bytes, len) {
+        let guard_start = bytes.max(HUGE_PAGE).next_multiple_of(GUARD_BYTES.max(1));
+        Layout::from_size_align(guard_start + GUARD_BYTES, align.max(HUGE_PAGE))
+    } else {
+        Layout::from_size_align(bytes, align)
+    };
+    layout.expect("the items are no larger than an allocation can be")
 }
 
 /// The items of one allocation, which have one size and lie one behind the other.
@@ -216,31 +205,60 @@ impl Items {
         may_purge && unsafe { self.advise(pages, Advice::Purge) }
     }
 
-    /// Forbids huge pages in all items, if they are worth it and the budget allows. A shrink calls it before its first purge.
+    /// Forbids huge pages in all items, unless the allocation is small. A shrink calls it before its first purge.
     #[inline]
     pub(crate) fn prepare_purge(self) {
-        let bytes = self.len * self.item_bytes + self.spare_bytes;
-        let limit = if bytes < HUGE_PAGE { MAPPINGS_MAX_IF_SMALL } else { MAPPINGS_MAX };
-        if !IS_SIMULATED && bytes >= ADVISED_BYTES_MIN && take_mappings(limit) {
+        if !IS_SIMULATED && self.bytes() >= ADVISED_BYTES_MIN {
             // SAFETY: it is no purge.
             unsafe { self.advise(self.os_pages(0..self.len, os_page()), Advice::NoHugePages) };
         }
     }
 
-    /// Asks for huge pages, if the items fill one. Nothing depends on whether the OS gives them.
+    /// Asks for huge pages, if the items fill one, and forbids them in the guard. Nothing depends on whether the OS obeys.
+    ///
+    /// The allocation has the layout that [`layout_of`] returns for huge pages.
     #[inline]
     pub(crate) fn ask_for_huge_pages(self) {
         if fills_huge_page(self.item_bytes, self.len) {
-            // SAFETY: it is no purge.
-            unsafe { self.advise(self.os_pages(0..self.len, os_page()), Advice::HugePages) };
+            let unguarded = Self { spare_bytes: self.spare_bytes - GUARD_BYTES, ..self };
+            // SAFETY: none is a purge.
+            unsafe {
+                // The allocator's own writes may have made a huge page of the padding. Since Linux 6.12, a split frees its zeros.
+                self.advise(self.guard(), Advice::Cold);
+                self.advise(unguarded.os_pages(0..self.len, os_page()), Advice::HugePages);
+                self.advise(self.guard(), Advice::NoHugePages);
+            }
         }
+    }
+
+    /// Allows huge pages in the guard of [`ask_for_huge_pages`](Self::ask_for_huge_pages), before the allocation is freed.
+    ///
+    /// No advice restores the default. This one lets the guard merge with a heap that asks for huge pages.
+    #[inline]
+    pub(crate) fn lift_guard(self) {
+        if fills_huge_page(self.item_bytes, self.len) {
+            // SAFETY: it is no purge.
+            unsafe { self.advise(self.guard(), Advice::HugePages) };
+        }
+    }
+
+    /// Returns the size of the allocation.
+    #[inline]
+    fn bytes(self) -> usize {
+        self.len * self.item_bytes + self.spare_bytes
+    }
+
+    /// Returns the offsets of the guard, if it is an OS page.
+    #[inline]
+    fn guard(self) -> Range<usize> {
+        if os_page() == GUARD_BYTES { self.bytes() - GUARD_BYTES..self.bytes() } else { 0..0 }
     }
 
     /// Returns whether the OS has taken the advice.
     ///
     /// # Safety
     ///
-    /// As for [`advise`], with `pages` from [`os_pages`](Self::os_pages).
+    /// As for [`advise`], with `pages` as the offsets of whole OS pages.
     #[inline]
     unsafe fn advise(self, pages: Range<usize>, advice: Advice) -> bool {
         let start = self.start.as_ptr().wrapping_add(pages.start);
@@ -252,7 +270,7 @@ impl Items {
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod tests {
     use super::*;
-    use crate::sync::atomic::AtomicU64;
+    use crate::sync::atomic::{AtomicU64, Ordering};
 
     #[test]
     fn a_run_is_rounded_inwards_for_every_page_size() {

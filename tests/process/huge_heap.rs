@@ -1,20 +1,31 @@
-//! What a shrink leaves of a heap that has huge pages, and how many mappings its advice adds.
+//! What the kernel fills of a heap that has huge pages, and what the advice against that costs the rest of the process.
 #![cfg(all(target_os = "linux", target_env = "gnu", not(leasehold_tiny)))]
 
 use std::{fs, ptr};
 
-use leasehold::{Holder, Lease};
+use leasehold::clock::ManualClock;
+use leasehold::{Lease, Sessions};
 
-use super::huge_pages::bytes_with_flag;
+use super::huge_pages::{bytes_with_flag, mappings_with_flag};
 use super::leases_memory::{burst, is_emulated};
 use super::rosters::resident_kib;
 use crate::support::process::{is_child, this_test};
+use crate::support::table::{HOUR, build, holder};
 use crate::support::{World, own_process};
 
 const HUGE_PAGE: usize = 2 << 20;
 
+/// Where glibc puts a large block.
+#[derive(Clone, Copy)]
+enum LargeBlocks {
+    /// In the heap, which never shrinks, as in a process that has run for a while.
+    InHeap,
+    /// In a mapping of its own, as in a new process.
+    Mapped,
+}
+
 /// Runs `test` in a process whose whole heap asks for huge pages, unless the kernel cannot make them on demand.
-fn with_huge_heap(test: fn()) {
+fn with_huge_heap(blocks: LargeBlocks, test: fn()) {
     if is_child() {
         return test();
     }
@@ -22,23 +33,154 @@ fn with_huge_heap(test: fn()) {
     if is_emulated() || unsafe { libc::madvise(ptr::null_mut(), 0, libc::MADV_COLLAPSE) } != 0 {
         return println!("this system cannot collapse huge pages");
     }
-    let tunables = "glibc.malloc.hugetlb=1:glibc.malloc.arena_max=1:glibc.malloc.mmap_max=0";
+    let placement = match blocks {
+        LargeBlocks::InHeap => ":glibc.malloc.mmap_max=0:glibc.malloc.trim_threshold=0x40000000",
+        LargeBlocks::Mapped => "",
+    };
+    let tunables = format!("glibc.malloc.hugetlb=1:glibc.malloc.arena_max=1{placement}");
     let output = this_test().env("GLIBC_TUNABLES", tunables).output().unwrap();
     assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"), "{output:?}");
 }
 
-/// Does at once what `khugepaged` does within minutes: makes a huge page of each range of the heap that allows one.
-fn collapse_heap() {
+/// Returns the address of each aligned range that lies within one anonymous mapping, as a huge page must.
+fn huge_ranges() -> Vec<usize> {
     let maps = fs::read_to_string("/proc/self/maps").unwrap();
-    for line in maps.lines().filter(|line| line.ends_with("[heap]")) {
+    let mut ranges = Vec::new();
+    for line in maps.lines().filter(|line| line.contains(" rw-p 00000000 00:00 ")) {
         let mut bounds = line.split(['-', ' ']).map(|hex| usize::from_str_radix(hex, 16).unwrap());
         let start = bounds.next().unwrap().next_multiple_of(HUGE_PAGE);
-        for address in (start..bounds.next().unwrap() / HUGE_PAGE * HUGE_PAGE).step_by(HUGE_PAGE) {
-            let address = ptr::without_provenance_mut(address);
-            // SAFETY: the advice changes no contents.
-            unsafe { libc::madvise(address, HUGE_PAGE, libc::MADV_COLLAPSE) };
-        }
+        let end = bounds.next().unwrap() / HUGE_PAGE * HUGE_PAGE;
+        ranges.extend((start..end).step_by(HUGE_PAGE));
     }
+    ranges
+}
+
+/// Does at once what `khugepaged` does within minutes: makes a huge page of each range that allows one.
+fn collapse_heap() {
+    for address in huge_ranges() {
+        // SAFETY: the advice changes no contents.
+        unsafe {
+            libc::madvise(ptr::without_provenance_mut(address), HUGE_PAGE, libc::MADV_COLLAPSE)
+        };
+    }
+}
+
+fn resident_bytes() -> usize {
+    resident_kib() as usize * 1024
+}
+
+/// Returns the resident bytes once the kernel has filled all that it may.
+fn collapsed_bytes() -> usize {
+    collapse_heap();
+    resident_bytes()
+}
+
+/// Checks what the kernel adds to a structure that was built after `start` was measured, before and after `shrink`.
+fn assert_little_is_filled(start: usize, memory_bytes: &dyn Fn() -> usize, shrink: &dyn Fn()) {
+    let peak = memory_bytes();
+    let check = |when| {
+        let before = resident_bytes();
+        let after = collapsed_bytes();
+        let gain = after.saturating_sub(before);
+        // This includes what page faults have filled.
+        let unreported = after.saturating_sub(start + memory_bytes());
+        assert!(gain <= peak / 10, "{when}, the kernel adds {gain} bytes to a peak of {peak}");
+        assert!(unreported <= peak / 5, "{when}, {unreported} bytes of {peak} are unreported");
+    };
+    check("before the shrink");
+    shrink();
+    check("after the shrink");
+}
+
+const MILLION: u64 = 1_000_000;
+
+fn a_table_is_not_filled(capacity: usize) {
+    let start = collapsed_bytes();
+    let table = build(&ManualClock::new(), |setup| setup.shards(8).capacity(capacity));
+    for key in 0..MILLION {
+        table.try_acquire(&key, holder(1), HOUR).unwrap().into_grant();
+    }
+    let shrink = || {
+        for key in 0..MILLION {
+            table.release_by_key(&key, table.inspect(&key).unwrap().token).unwrap();
+        }
+        table.shrink_to_fit();
+    };
+    assert_little_is_filled(start, &|| table.memory_bytes(), &shrink);
+}
+
+#[test]
+fn the_kernel_does_not_fill_the_padding_between_mapped_chunks() {
+    with_huge_heap(LargeBlocks::Mapped, || a_table_is_not_filled(0));
+}
+
+#[test]
+fn the_kernel_does_not_fill_the_padding_in_the_heap_from_a_large_first_chunk_on() {
+    // There, glibc touches the padding before the table can forbid a huge page.
+    let frees_zeros = fs::read_to_string("/sys/kernel/mm/transparent_hugepage/shrink_underused");
+    if !frees_zeros.is_ok_and(|setting| setting.trim() == "1") {
+        return println!("this system keeps the zeros of a huge page that is split");
+    }
+    with_huge_heap(LargeBlocks::InHeap, || a_table_is_not_filled(100_000));
+}
+
+#[test]
+fn the_kernel_does_not_fill_the_padding_of_sessions() {
+    with_huge_heap(LargeBlocks::Mapped, || {
+        let start = collapsed_bytes();
+        let sessions =
+            Sessions::<u64, u64>::builder().clock(ManualClock::new()).sweep_by_hand().build();
+        for key in 0..MILLION {
+            sessions.try_insert(key, key, HOUR).unwrap();
+        }
+        let shrink = || {
+            (0..MILLION).for_each(|key| assert!(sessions.revoke(&key).is_some()));
+            sessions.shrink_to_fit();
+        };
+        assert_little_is_filled(start, &|| sessions.memory_bytes(), &shrink);
+    });
+}
+
+/// Allocates 64 MiB, which reuse what the heap has free. Returns how many of them cannot get huge pages.
+fn mib_without_huge_pages() -> usize {
+    let blocks = [(); 64].map(|()| Vec::<u8>::with_capacity(1 << 20));
+    let ranges = huge_ranges();
+    let forbidden = mappings_with_flag("nh");
+    let can_be_huge = |block: &&Vec<u8>| {
+        let address = block.as_ptr().addr();
+        ranges.contains(&(address / HUGE_PAGE * HUGE_PAGE))
+            && !forbidden.iter().any(|mapping| mapping.contains(&address))
+    };
+    blocks.len() - blocks.iter().filter(can_be_huge).count()
+}
+
+#[test]
+fn the_advice_of_a_shrink_of_many_holders_leaves_huge_pages_to_later_allocations() {
+    with_huge_heap(LargeBlocks::InHeap, || {
+        let world = World::new();
+        let holders = [(); 40].map(|()| world.holder("ann"));
+        let acquire = |key| holders[key as usize / 5_000].acquire(key).wait().unwrap();
+        drop(Vec::from_iter((0..200_000).map(acquire)));
+        world.leases.shrink_to_fit();
+        drop((holders, world));
+        let spoiled = mib_without_huge_pages();
+        // The index had 10 MiB. Advice for the rosters would spoil another 20.
+        assert!(spoiled <= 24, "{spoiled} MiB");
+    });
+}
+
+#[test]
+fn the_guards_of_a_dropped_table_leave_huge_pages_to_later_allocations() {
+    with_huge_heap(LargeBlocks::InHeap, || {
+        let table = build(&ManualClock::new(), |setup| setup.shards(8));
+        let before = mappings_with_flag("nh");
+        for key in 0..300_000 {
+            table.try_acquire(&key, holder(1), HOUR).unwrap().into_grant();
+        }
+        assert_ne!(mappings_with_flag("nh"), before);
+        drop(table);
+        assert_eq!(mappings_with_flag("nh"), before);
+    });
 }
 
 /// Returns how many huge pages of the whole machine are allocated, but unmapped in part. Linux tells since 6.12.
@@ -50,7 +192,7 @@ fn partly_purged_pages() -> Option<u64> {
 
 #[test]
 fn a_shrink_leaves_no_huge_page_allocated_for_its_survivors() {
-    with_huge_heap(|| {
+    with_huge_heap(LargeBlocks::InHeap, || {
         // Each attempt keeps its memory, so that the next one has a new part of the heap.
         let mut attempts = Vec::new();
         let mut attempt = || {
@@ -73,7 +215,7 @@ fn a_shrink_leaves_no_huge_page_allocated_for_its_survivors() {
 
 #[test]
 fn the_kernel_does_not_refill_the_small_allocations_of_many_holders() {
-    with_huge_heap(|| {
+    with_huge_heap(LargeBlocks::InHeap, || {
         let mut leases = Vec::from_iter((0..200_000).map(|_| None::<Lease<u64>>));
         let world = World::new();
         let holders = [(); 16].map(|()| world.holder("ann"));
@@ -93,67 +235,73 @@ fn the_kernel_does_not_refill_the_small_allocations_of_many_holders() {
     });
 }
 
-/// Maps pages with alternating protections, so that none merge.
-fn add_mappings(count: usize) {
-    for protection in [libc::PROT_NONE, libc::PROT_READ].into_iter().cycle().take(count) {
-        let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
-        // SAFETY: it is a new mapping.
-        let start = unsafe { libc::mmap(ptr::null_mut(), 1, protection, flags, -1, 0) };
-        assert_ne!(start, libc::MAP_FAILED);
-    }
+/// Returns whether a shrink forbids huge pages in a new roster whose largest segment has 640 KiB.
+fn is_new_roster_advised() -> bool {
+    let world = World::new();
+    let holder = world.holder("bob");
+    drop(burst(&holder, 9_000));
+    let before = bytes_with_flag("nh").unwrap();
+    world.leases.shrink_to_fit();
+    bytes_with_flag("nh").unwrap() > before + (512 << 10)
 }
 
 #[test]
-fn advice_is_free_when_repeated_and_stops_in_a_process_with_many_mappings() {
+fn a_shrink_advises_after_the_process_has_had_many_mappings() {
     own_process!();
     if is_emulated() || bytes_with_flag("nh").is_none() {
         return;
     }
     let world = World::new();
-    let shrink_after = |holder: &Holder<u64>, leases| {
-        drop(burst(holder, leases));
-        world.leases.shrink_to_fit();
-    };
-    let mut holders = Vec::new();
-    let mut is_new_holder_advised = |leases| {
-        let before = bytes_with_flag("nh");
-        holders.push(world.holder("bob"));
-        shrink_after(holders.last().unwrap(), leases);
-        bytes_with_flag("nh") > before
-    };
-    // The mappings are counted once in 512 requests. Each of these bursts makes one, for a segment of 80 KiB.
     let holder = world.holder("ann");
-    let recount = || (0..512).for_each(|_| shrink_after(&holder, 1_100));
+    drop(burst(&holder, 9_000));
+    // The protections alternate, so that no mappings merge.
+    let map = |protection| {
+        let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
+        // SAFETY: it is a new mapping.
+        unsafe { libc::mmap(ptr::null_mut(), 1, protection, flags, -1, 0) }
+    };
+    let protections = [libc::PROT_NONE, libc::PROT_READ].into_iter().cycle();
+    let mappings = Vec::from_iter(protections.take(9_000).map(map));
+    world.leases.shrink_to_fit();
+    for mapping in mappings {
+        // SAFETY: nothing uses the mapping.
+        assert_eq!(unsafe { libc::munmap(mapping, 1) }, 0);
+    }
+    assert!(is_new_roster_advised());
+}
 
-    // This leaves room for about 400 requests that each add mappings, and more than that many follow the count.
-    add_mappings(7_300);
-    recount();
-    recount();
-    assert!(is_new_holder_advised(1_100));
-
-    add_mappings(1_000);
-    recount();
-    assert!(!is_new_holder_advised(1_100));
-    assert!(is_new_holder_advised(40_000), "large allocations have a higher limit");
-
-    add_mappings(25_000);
-    recount();
-    assert!(!is_new_holder_advised(40_000));
+/// Runs `work` while this process can open no file, not even in `/proc`.
+fn without_files(work: impl FnOnce()) {
+    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+    // SAFETY: the calls only access their argument.
+    unsafe {
+        assert_eq!(libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit), 0);
+        libc::setrlimit(libc::RLIMIT_NOFILE, &libc::rlimit { rlim_cur: 0, ..limit });
+    }
+    assert!(fs::File::open("/proc/self/maps").is_err());
+    work();
+    // SAFETY: as above.
+    assert_eq!(unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &limit) }, 0);
 }
 
 #[test]
-fn the_first_advice_of_a_process_counts_its_mappings() {
+fn a_shrink_advises_after_many_shrinks_without_proc() {
     own_process!();
-    if is_emulated() {
+    if is_emulated() || bytes_with_flag("nh").is_none() {
         return;
     }
     let world = World::new();
     let holder = world.holder("ann");
-    drop(burst(&holder, 1_100));
-    add_mappings(9_000);
-    let before = bytes_with_flag("nh");
-    world.leases.shrink_to_fit();
-    assert_eq!(bytes_with_flag("nh"), before);
+    // The lowest free slots are then in a segment of 80 KiB, which each shrink purges again.
+    let mut steady = burst(&holder, 2_000);
+    steady.truncate(1_024);
+    without_files(|| {
+        for _ in 0..4_200 {
+            drop([2_000, 2_001].map(|key| holder.acquire(key).wait().unwrap()));
+            world.leases.shrink_to_fit();
+        }
+    });
+    assert!(is_new_roster_advised());
 }
 
 /// Makes this thread's `MADV_COLD` fail with `EPERM`. Returns `false` if the system has no seccomp filters.

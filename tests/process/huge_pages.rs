@@ -3,6 +3,7 @@
 #![cfg(target_os = "linux")]
 
 use std::fs;
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::support::own_process;
@@ -24,22 +25,27 @@ pub(super) fn bytes_with_flag(wanted: &str) -> Option<usize> {
     if !fs::exists("/sys/kernel/mm/transparent_hugepage").unwrap() {
         return None;
     }
+    Some(mappings_with_flag(wanted).iter().map(Range::len).sum())
+}
+
+/// Returns the addresses of the mappings that have a flag.
+pub(super) fn mappings_with_flag(wanted: &str) -> Vec<Range<usize>> {
     let maps =
         fs::read_to_string("/proc/self/smaps").expect("a system with huge pages has this file");
-    let (mut size, mut advised, mut has_flags) = (0, 0, false);
+    assert!(maps.contains("VmFlags:"), "/proc/self/smaps has no flags");
+    let address = |hex| usize::from_str_radix(hex, 16).unwrap();
+    let mut mapping = 0..0;
+    let mut found = Vec::new();
     for line in maps.lines() {
         let mut words = line.split_whitespace();
-        match words.next() {
-            Some("Size:") => size = words.next()?.parse::<usize>().ok()? * 1024,
-            Some("VmFlags:") => {
-                has_flags = true;
-                advised += if words.any(|flag| flag == wanted) { size } else { 0 };
-            }
-            _ => {}
+        let first = words.next().unwrap();
+        if let Some((start, end)) = first.split_once('-') {
+            mapping = address(start)..address(end);
+        } else if first == "VmFlags:" && words.any(|flag| flag == wanted) {
+            found.push(mapping.clone());
         }
     }
-    assert!(has_flags, "/proc/self/smaps has no flags");
-    Some(advised)
+    found
 }
 
 /// Turns huge pages off for this process. They make memory resident that was never used, by more than a test's slack.

@@ -3,7 +3,7 @@
 //! The first chunk has all pages with which a table begins. Later chunks grow with the table, up to the size of one of
 //! the processor's huge pages. For chunks of that size and more, the system is asked for huge pages: then a look-up in
 //! a large table rarely misses the processor's cache of address translations, and a new chunk costs one page fault
-//! instead of five hundred.
+//! instead of five hundred. Such a chunk ends with a [guard](os::GUARD_BYTES).
 
 use core::alloc::Layout;
 use core::ptr::{self, NonNull};
@@ -34,7 +34,7 @@ impl ChunkPolicy {
         let size = self.layout.size::<K>();
         // If the first chunk would be larger than any allocation can be, the table begins with small ones, and fails
         // when the system has no more memory.
-        if pages == 0 && self.pages <= (isize::MAX as usize - HUGE) / size {
+        if pages == 0 && self.pages <= (isize::MAX as usize - 2 * HUGE) / size {
             return self.pages.max(1);
         }
         (pages / 4).clamp(1, (HUGE / size).max(1))
@@ -104,6 +104,9 @@ impl<K> Chunk<K> {
     pub(crate) unsafe fn free(chunk: NonNull<Self>) {
         // SAFETY: it was leaked from a box in `allocate`, and by the contract is not used again.
         let chunk = unsafe { Box::from_raw(chunk.as_ptr()) };
+        if chunk.policy.huge {
+            chunk.items().lift_guard();
+        }
         // SAFETY: the memory was allocated with this layout in `allocate`.
         unsafe { alloc::dealloc(chunk.first.as_ptr().cast(), chunk.layout()) };
     }
@@ -181,6 +184,7 @@ impl<K> Chunk<K> {
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod tests {
     use super::*;
+    use crate::mem::os::GUARD_BYTES;
 
     fn policy(pages: usize, huge: bool) -> ChunkPolicy {
         ChunkPolicy { layout: PageLayout::Plain, pages, huge }
@@ -195,11 +199,15 @@ mod tests {
             let next = policy.after::<u64>(total);
             assert!(next == 1 || next <= total / 4);
             let layout = policy.layout::<u64>(next);
-            assert!(next * page <= layout.size() && layout.size() <= HUGE);
-            assert_eq!(layout.align() == HUGE, layout.size() == HUGE);
+            assert!(next * page <= layout.size().min(HUGE));
+            if layout.align() == HUGE {
+                assert_eq!(layout.size(), HUGE + GUARD_BYTES);
+            } else {
+                assert!(layout.size() < HUGE);
+            }
             total += next;
         }
-        assert_eq!(policy.layout::<u64>(policy.after::<u64>(total)).size(), HUGE);
+        assert_eq!(policy.layout::<u64>(policy.after::<u64>(total)).align(), HUGE);
     }
 
     #[test]
