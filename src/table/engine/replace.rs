@@ -39,8 +39,9 @@ const KEEP_MAX: usize = CHURN_INSERTIONS_MAX - 1;
 
 /// At `max_capacity`, a key has stopped recurring if it has been idle so many times as long as each one-off key of its page.
 ///
-/// With less, keys that do recur are evicted by chance. With more, an overloaded table copies more keys for each eviction.
-const IDLE_FACTOR_MAX: u64 = 3;
+/// With less, keys that do recur are evicted by chance. With more, former keys crowd out those that await their second
+/// grant, and an overloaded table copies more keys for each eviction.
+const IDLE_FACTOR_MAX: u64 = 2;
 
 /// Which keys a replacement leaves behind.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -77,11 +77,12 @@ fn use_for_a_tick(table: &Table, key: u64) {
 #[cfg(not(leasehold_tiny))]
 #[test]
 fn a_full_table_keeps_its_recurring_keys() {
-    for (limit, shards) in [(300, 8), (600, 256), (2_000, 8), (20_000, 8)] {
+    // With 256 shards, a page has about two keys, so the age of its oldest one-off key is a noisy sample: 9 ± 2 in 1,000.
+    for (limit, shards, bound) in [(300, 8, 10), (600, 256, 20), (2_000, 8, 10), (20_000, 8, 10)] {
         for builder in [builder(), builder().retention(TERM)] {
             let table = builder.shards(shards).max_capacity(limit as usize).build().unwrap();
             let again = reinsertions_per_mille(&table, limit, &|key| use_for_a_tick(&table, key));
-            assert!(again < 10, "{again} in 1,000 at a limit of {limit}");
+            assert!(again < bound, "{again} in 1,000 at a limit of {limit}");
         }
     }
 }
@@ -103,6 +104,29 @@ fn keys_that_no_longer_recur_make_room_for_those_that_do() {
         let evicted = table.stats().evictions - before;
         assert!(evicted < limit / 20, "{evicted} at a limit of {limit}");
     }
+}
+
+#[cfg(not(leasehold_tiny))]
+#[test]
+fn keys_that_return_in_a_cycle_outlast_new_keys_that_are_granted_twice() {
+    const CYCLE: u64 = 10_000;
+    let table = builder().shards(8).max_capacity(20_000).build().unwrap();
+    let mut new_keys = CYCLE..;
+    let mut run_cycle = || {
+        for key in 0..CYCLE {
+            use_for_a_tick(&table, key);
+            if key % 2 == 0 {
+                let new = new_keys.next().unwrap();
+                (0..2).for_each(|_| use_for_a_tick(&table, new));
+            }
+        }
+    };
+    let insertions = || table.stats().evictions + table.resource_count() as u64;
+    (0..10).for_each(|_| run_cycle());
+    let before = insertions();
+    run_cycle();
+    let again = insertions() - before - CYCLE / 2;
+    assert!(again < CYCLE * 4 / 10, "{again} of {CYCLE} keys are inserted again");
 }
 
 #[cfg(not(leasehold_tiny))]
