@@ -10,7 +10,7 @@ use leasehold::claims::Claims;
 use leasehold::leadership::Election;
 use leasehold::pool::PoolError;
 use leasehold::reads::ReadLease;
-use leasehold::registry::Registry;
+use leasehold::registry::{FoundOrRegistered, Registry};
 use leasehold::runner::{Job, Permanent};
 use leasehold::shards::Shards;
 use leasehold::{Flights, LeasedMap, Leases, PauseMonitor, Pool};
@@ -104,6 +104,36 @@ fn other_threads_find_a_service_and_read_its_state() {
         assert_eq!(*registry.get("mail").unwrap().value(), 25);
         assert_eq!(state.read(|state| *state).unwrap().value, 3);
     });
+}
+
+#[test]
+fn find_or_register_races_with_a_drop_and_a_shrink() {
+    let registry = Registry::<u64, Box<u64>>::default();
+    let node = registry.provider("node", TERM);
+    let owners =
+        Vec::from_iter((0..8).map(|key| node.register(key, Box::new(key)).wait().unwrap()));
+    let registered = thread::scope(|scope| {
+        scope.spawn(|| {
+            for owner in owners {
+                drop(owner);
+                registry.shrink_to_fit();
+            }
+        });
+        // The keys come in the opposite order, so that the threads cross.
+        let mut registered = Vec::new();
+        for key in (0..8).rev() {
+            match node.find_or_register(key, Box::new(100 + key)).wait().unwrap() {
+                FoundOrRegistered::Found(entry) => assert_eq!(**entry.value(), key),
+                FoundOrRegistered::Registered(owner) => registered.push((key, owner)),
+            }
+        }
+        registered
+    });
+    // No former owner has left its entry behind, or removed its successor's.
+    assert_eq!(registry.entries().len(), registered.len());
+    for (key, _) in &registered {
+        assert_eq!(**registry.get(key).unwrap().value(), 100 + key);
+    }
 }
 
 #[test]
