@@ -60,7 +60,8 @@ async fn main() -> Result<(), Error> {
         idle: Duration::from_secs(60),
         max_actors: 100_000,
     };
-    let chat = Actors::<Room>::new(Registry::default(), Database::new(4), settings);
+    let database = Database::new(4, Duration::from_secs(3)); // Connections, and the pool's timeout.
+    let chat = Actors::<Room>::new(Registry::default(), database, settings);
 
     let lobby = "lobby".to_owned();
     let call = chat.call(&lobby, "hello".to_owned());

@@ -16,23 +16,22 @@ pub(crate) const HANGS: &str = "this post hangs";
 /// The time of each statement.
 pub(crate) const LATENCY: Duration = Duration::from_millis(20);
 
-/// The longest wait for a connection. `renew_until` has no limit, so a real pool needs one too.
-const POOL_TIMEOUT: Duration = Duration::from_secs(60);
-
 pub(crate) struct Database {
     connections: Semaphore,
+    /// The longest wait for a connection. `renew_until` has no limit, so a real pool needs one too.
+    pool_timeout: Duration,
     /// A row is never removed, as it has the room's latest token.
     rows: Mutex<HashMap<String, Fenced<Vec<String>>>>,
 }
 
 impl Database {
-    pub(crate) fn new(connections: usize) -> Self {
-        Self { connections: Semaphore::new(connections), rows: Mutex::default() }
+    pub(crate) fn new(connections: usize, pool_timeout: Duration) -> Self {
+        Self { connections: Semaphore::new(connections), pool_timeout, rows: Mutex::default() }
     }
 
     /// Waits for a free connection.
     pub(crate) async fn connect(&self) -> Result<Connection<'_>, Elapsed> {
-        let permit = timeout(POOL_TIMEOUT, self.connections.acquire()).await?;
+        let permit = timeout(self.pool_timeout, self.connections.acquire()).await?;
         Ok(Connection { database: self, _permit: permit.expect("the pool is never closed") })
     }
 }

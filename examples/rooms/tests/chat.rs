@@ -16,19 +16,22 @@ use crate::on_demand::{Actors, CallError, Mailbox};
 
 type Chat = Arc<Actors<Room>>;
 
-fn chat() -> (Chat, Registry<String, Mailbox<Room>>) {
+/// Longer than any queue in these tests.
+const PATIENCE: Duration = Duration::from_secs(1_000);
+
+fn chat(pool_timeout: Duration) -> (Chat, Registry<String, Mailbox<Room>>) {
     let rooms = Registry::from(Leases::on_tokio());
-    (Actors::new(rooms.clone(), Database::new(4), SETTINGS), rooms)
+    (Actors::new(rooms.clone(), Database::new(4, pool_timeout), SETTINGS), rooms)
 }
 
 async fn post(chat: &Chat, room: &str, text: &str) -> Result<usize, CallError> {
     let room = room.to_owned();
-    timeout(TERM * 200, chat.call(&room, text.to_owned())).await.expect("the call never ends")
+    timeout(PATIENCE, chat.call(&room, text.to_owned())).await.expect("the call never ends")
 }
 
 #[tokio::test(start_paused = true)]
 async fn thousands_of_rooms_start_once_although_they_queue_for_many_terms() {
-    let (chat, rooms) = chat();
+    let (chat, rooms) = chat(PATIENCE);
     let mut changes = rooms.watch();
     let begin = Instant::now();
     let mut starts = 0;
@@ -57,8 +60,25 @@ async fn thousands_of_rooms_start_once_although_they_queue_for_many_terms() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_short_pool_timeout_keeps_an_overloaded_database_useful() {
+    let (chat, _) = chat(TERM / 5);
+    let mut posts = JoinSet::new();
+    // Twice as many statements as the database can run, for 20 s.
+    for room in 0..4_000 {
+        let chat = chat.clone();
+        let room = format!("room {room}");
+        posts.spawn(async move { timeout(TERM, post(&chat, &room, "hello")).await });
+        sleep(LATENCY / 4).await;
+    }
+    let results = posts.join_all().await;
+    assert!(results.iter().all(Result::is_ok), "a caller has timed out");
+    let saved = results.iter().flatten().flatten().count();
+    assert!(saved > 1_000, "{saved} of at most 2,000");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_post_that_hangs_fails_alone() {
-    let (chat, _) = chat();
+    let (chat, _) = chat(PATIENCE);
     let posts = ["before", HANGS, "after"].map(|text| post(&chat, "lobby", text));
     let results = join_all(posts).await;
     assert!(matches!(results[..], [Ok(1), Err(CallError::Interrupted), Ok(2)]), "{results:?}");
@@ -66,7 +86,7 @@ async fn a_post_that_hangs_fails_alone() {
 
 #[tokio::test(start_paused = true)]
 async fn an_idle_room_leaves_nothing_and_its_successor_fences_it() {
-    let (chat, rooms) = chat();
+    let (chat, rooms) = chat(PATIENCE);
     assert_eq!(post(&chat, "lobby", "first").await.unwrap(), 1);
     let former = rooms.get("lobby").unwrap().lease().token();
 
