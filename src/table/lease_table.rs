@@ -29,7 +29,7 @@ use crate::table::resource::Resource;
 /// This is a handle: cloning it is cheap. The table is dropped with the last handle and the last [`Resource`].
 ///
 /// No method waits for a lease. To wait, convert the table into [`Leases`](crate::Leases) with `Leases::from(table)`.
-/// The [manual](crate::docs::table) shows how to supervise workers.
+/// The [manual](crate::docs::table) has the rules for supervising workers, and `examples/table.rs` a full program.
 ///
 /// # Limits
 ///

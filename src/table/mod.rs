@@ -10,7 +10,7 @@
 //!   `Leases::from(table)`;
 //! - read table-wide [metrics](LeaseTable::stats) and [wait queues](LeaseTable::waiting).
 //!
-//! [The lease table](crate::docs::table) shows supervised workers, and says what needs a sweeper.
+//! [The lease table](crate::docs::table) has the rules for supervised workers, and says what needs a sweeper.
 //!
 //! ```
 //! use leasehold::table::{HolderId, LeaseTable};

@@ -188,7 +188,10 @@ impl<K: Key, V: Send + Sync + 'static> Default for Registry<K, V> {
 /// Creates a registry whose entries are held under `leases`. If their table is swept by hand, those sweeps remove
 /// expired entries.
 ///
-/// A [`LeasedMap`](crate::LeasedMap) on the same leases accepts the [`Registration`]s. Acquire the registry's keys in no other
+/// A [`LeasedMap`](crate::LeasedMap) on the same leases accepts the [`Registration`]s, so an owner can keep state there and
+/// save it less often. If it loses its lease, only a successor can save that state, and a crash loses it.
+///
+/// Acquire the registry's keys in no other
 /// way: such a lease has no entry, but keeps providers waiting. [`close`](Registry::close) closes the leases.
 ///
 /// # Panics

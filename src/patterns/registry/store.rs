@@ -3,7 +3,7 @@
 //! A lookup locks only the stripe of its key. The [directory](super::directory) changes a stripe only while it holds its own
 //! lock, so lookups see the changes in the order in which watchers receive them.
 //!
-//! This is not a [`Striped`](crate::patterns::striped::Striped), which has 64 stripes for every key type. An election needs one.
+//! This is not a [`Striped`](crate::patterns::striped::Striped), which has 64 stripes for every key type. An election needs only one stripe.
 //!
 //! Keys and values are the user's code. So entries are only cloned under a stripe's lock, and compared or dropped after it.
 

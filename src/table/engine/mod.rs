@@ -27,15 +27,15 @@
 //! | | Invariant |
 //! |---|---|
 //! | **P1** | A slot's word and its page's time decide what becomes of a lease. |
-//! | **P2** | Between two restarts of a page, a slot's word never repeats, so a CAS has no ABA problem. |
+//! | **P2** | Between two restarts of a page, a slot's word never repeats (but for two harmless cases), so a CAS has no ABA problem. |
 //! | **P4** | What a peek reads counts only after a CAS or a second load of the word. |
 //! | **P5** | A key has at most one living slot in the pages that are not frozen. |
 //! | **P7** | No operation acts on a draft. |
 //! | **P8** | Only one thread at a time may be about to store a slot's holder. |
 //! | **P9** | The tokens of a key increase. |
 //! | **P10** | A page's `top` is raised before a word gets a later tick. The floor of its next life is above `top`. |
-//! | **P12** | A page is scheduled for the sweeper no later than its first expiry. |
-//! | **P14** | A lease with waiters has the waited bit, and ends only under the lock of the queues. |
+//! | **P12** | A page is scheduled for the sweeper no later than its first expiry, or is on its stack of due pages. |
+//! | **P14** | A lease with waiters has the waited bit, and ends only under the lock of the queues, unless its holder reacquires it. |
 //!
 //! # A grant, a rejection or a takeover
 //!
