@@ -1,4 +1,4 @@
-//! The published memory after a burst: the manual's table, and the README's sentence.
+//! The published memory after a burst: the full table, and the manual's sentences.
 
 use super::Value::Cell;
 use super::results::Field::Mebibytes;
@@ -30,8 +30,9 @@ pub(super) const TABLE: Table = Table {
 pub(super) const SENTENCE: Passage = Passage {
     name: "burst",
     lines: &[Line {
-        text: "**After a [burst of a million `u64` keys](docs/operations.md#after-a-burst)** (one thread, one glibc arena, one survivor in 10,000), `shrink_to_fit` and `malloc_trim` take a `LeaseTable` \
-               from {} to {} MiB and a `Leases` from {} to {} MiB, while `lockmap` ends at {} MiB, `dashmap` at {} and `moka` at {}.",
+        text: "After a burst of a million `u64` keys, `shrink_to_fit` and `malloc_trim` take a `LeaseTable` \
+               from {} to {} MiB, and a `Leases` from {} to {} MiB.\n\
+               `lockmap` ends at {} MiB, `dashmap` at {} and `moka` at {}.",
         values: &[
             Cell("burst_table_released", Mebibytes),
             Cell("burst_table_shrunk", Mebibytes),

@@ -35,6 +35,7 @@ const SUBJECTS: &[(&str, &str)] = &[
     ("lapse_sessions_*", "`Sessions` expiry lateness"),
     ("lapse_table_*/cpu", "a `LeaseTable` grant and expiry"),
     ("lapse_table_*", "`LeaseTable` expiry lateness"),
+    ("on_demand_*", "a call to an actor on demand"),
     ("one_off_*", "a one-off `LeaseTable` key"),
     ("permits_*", "a `Permit`"),
     ("pool_*", "a `Pool` closure"),
@@ -57,6 +58,7 @@ const SUBJECTS: &[(&str, &str)] = &[
 /// What follows the subject, by a pattern of the cell that has its largest ratio.
 const CONDITIONS: &[(&str, &str)] = &[
     ("transfers_*_relaxed/dashmap", " with `relaxed_fifo`"),
+    ("grant_release_passed_*", " whose guard is passed on"),
     ("transfers_threads_keys8_*", " while threads contend for eight keys"),
     ("transfers_tasks_keys16_*", " by tasks on 16 hot keys"),
     ("*_steady/p50", " at p50 under load"),
@@ -87,6 +89,7 @@ const BASELINES: &[(&str, Option<&str>)] = &[
     ("*/parking_lot_fair", Some("`parking_lot`")),
     ("*/rayon", Some("rayon")),
     ("*/semaphore", Some("tokio's semaphores")),
+    ("*/senders", Some("a `DashMap` of senders")),
     ("*/spawn_blocking", Some("`spawn_blocking`")),
     ("*/timeouts", Some("`dashmap`")),
     ("*/tokio", Some("a map of tokio's primitives")),
@@ -310,8 +313,14 @@ fn times_in(row: &str) -> [f64; 2] {
     })
 }
 
-/// Panics if a page shows a comparison that this module cannot classify.
+/// Panics if a page shows a comparison that this module cannot classify, or lacks the markers that set its
+/// generated parts apart from the handwritten ones.
 pub(crate) fn assert_classified() {
+    for page in MANUAL {
+        if let Err(error) = page.text_with(&Results::default()) {
+            panic!("{error}");
+        }
+    }
     Comparison::all();
 }
 

@@ -7,6 +7,7 @@
 mod bursts;
 pub(crate) mod chart;
 pub(crate) mod losses;
+mod means;
 mod median;
 mod passages;
 pub(crate) mod results;
@@ -18,16 +19,22 @@ use self::results::{Field, Results};
 use crate::{load, path, save};
 
 pub(crate) const README: Page =
-    Page { file: "README.md", tables: &[], passages: &[passages::SUMMARY, bursts::SENTENCE] };
+    Page { file: "README.md", tables: &[], passages: &[passages::SUMMARY] };
 const PERFORMANCE: Page = Page {
     file: "docs/performance.md",
     tables: &[],
-    passages: &[passages::RUN, passages::OVERVIEW, passages::OBSERVERS],
+    passages: &[
+        passages::RUN,
+        passages::OVERVIEW,
+        passages::MIXED_KEYS,
+        passages::OBSERVERS,
+        bursts::SENTENCE,
+    ],
 };
 const BENCHES: Page = Page {
     file: "benches/README.md",
     tables: tables::ALL,
-    passages: &[passages::RUN, passages::EXCLUSIONS],
+    passages: &[passages::RUN, passages::PRIMITIVES, passages::EXCLUSIONS],
 };
 pub(crate) const MANUAL: &[Page] = &[README, PERFORMANCE, BENCHES];
 
@@ -69,6 +76,11 @@ impl Page {
     }
 
     pub(crate) fn rewrite(&self, results: &Results) -> Result<(), String> {
+        save(&path(self.file), &self.text_with(results)?)
+    }
+
+    /// Returns the page with these results between its markers.
+    fn text_with(&self, results: &Results) -> Result<String, String> {
         let mut text = load(&path(self.file))?;
         for (name, block) in self.blocks(results) {
             let marker = format!("<!-- ratios: {name} -->");
@@ -79,7 +91,7 @@ impl Page {
             let after = after.ok_or_else(unmarked)?;
             text = format!("{before}{marker}\n{block}<!-- end -->{after}");
         }
-        save(&path(self.file), &text)
+        Ok(text)
     }
 }
 
@@ -227,13 +239,16 @@ enum Value {
     LargestRatio(&'static str),
     /// The smallest and the largest of those ratios.
     RatioRange(&'static str),
+    /// The [mean ratio](means) to one peer, from the cells whose names have this ending.
+    MeanRatio(&'static str),
     /// A sentence for each command, with its machine.
     Provenance,
     Machines,
 }
 
 impl Value {
-    /// Returns the cells and fields that it quotes. The losses only repeat what is shown elsewhere.
+    /// Returns the cells and fields that it quotes. The losses only repeat what is shown elsewhere, and a mean
+    /// shows no single cell.
     fn shown(&self) -> Vec<(String, Field)> {
         match *self {
             Self::Cell(cell, field) => vec![(cell.to_owned(), field)],
@@ -244,6 +259,7 @@ impl Value {
             Self::Losses
             | Self::LargestRatio(_)
             | Self::RatioRange(_)
+            | Self::MeanRatio(_)
             | Self::Provenance
             | Self::Machines => Vec::new(),
         }
@@ -253,6 +269,7 @@ impl Value {
         match self {
             Self::Losses => losses::cells(),
             Self::LargestRatio(pattern) | Self::RatioRange(pattern) => losses::cells_like(pattern),
+            Self::MeanRatio(ending) => means::cells(ending),
             _ => self.shown().into_iter().map(|(cell, _)| cell).collect(),
         }
     }
@@ -281,6 +298,7 @@ impl Value {
             Self::Losses => losses::largest(results),
             Self::LargestRatio(pattern) => losses::largest_ratio(results, pattern),
             Self::RatioRange(pattern) => losses::ratio_range(results, pattern),
+            Self::MeanRatio(ending) => means::ratio(results, ending),
         }
     }
 }

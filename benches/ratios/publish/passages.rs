@@ -1,7 +1,7 @@
 //! The generated text outside the manual's tables: the words of each line, and the cells of its values.
 
 use super::Value::{
-    Cell, FastestPeer, LargestRatio, Losses, Machines, Provenance, RatioRange, Versus,
+    Cell, FastestPeer, LargestRatio, Losses, Machines, MeanRatio, Provenance, RatioRange, Versus,
 };
 use super::results::Field::{Baseline, Ours, Requests, Stalls};
 use super::{Line, Passage, Value};
@@ -53,6 +53,10 @@ pub(super) const OVERVIEW: Passage = Passage {
             &[FastestPeer(&["registry_get_u64_t1/dashmap"])],
         ),
         line(
+            "| A call to one of 1,000 [actors on demand][demand] | {} |",
+            &[FastestPeer(&["on_demand_1000_t1/senders"])],
+        ),
+        line(
             "| `Pool`: an empty closure, 64 callers | {} |",
             &[FastestPeer(&[
                 "pool_tasks64_0us/spawn_blocking",
@@ -70,6 +74,22 @@ pub(super) const OVERVIEW: Passage = Passage {
         ),
         line("", &[]),
     ],
+};
+
+pub(super) const MIXED_KEYS: Passage = Passage {
+    name: "mixed_keys",
+    lines: &[line(
+        "If each thread's own keys were inserted in random order instead, the table's renewals and takeovers take {} the fastest peer's time.",
+        &[RatioRange("*_mixed_t2/best")],
+    )],
+};
+
+/// The times of a CAS and of a clock read, which share one cell.
+const CAS_AND_CLOCK: &[Value] = &[Cell("calls_cas/clock", Ours), Cell("calls_cas/clock", Baseline)];
+
+pub(super) const PRIMITIVES: Passage = Passage {
+    name: "primitives",
+    lines: &[line("The CAS takes {}, and the clock read {} (`calls_cas/clock`).", CAS_AND_CLOCK)],
 };
 
 /// The cost of observing a table.
@@ -168,16 +188,22 @@ pub(super) const SUMMARY: Passage = Passage {
              There the table uses huge pages, and the peers do not.",
             &[Machines],
         ),
+        line("", &[]),
         line(
-            "On two threads, each renews or takes over its own block of keys; \
-             with [mixed keys](benches/README.md#own-keys-in-blocks-or-mixed), the table takes {} the fastest peer's time.",
-            &[RatioRange("*_mixed_t2/best")],
+            "**A program picks one map, not one per cell.** The table takes {} `dashmap`'s time on one thread, and {} on two. \
+             Beside `papaya`, it takes {} and {}. These are geometric means over the rows with 1,024 keys.",
+            &[
+                MeanRatio("/dashmap"),
+                MeanRatio("_t2/dashmap"),
+                MeanRatio("/papaya"),
+                MeanRatio("_t2/papaya"),
+            ],
         ),
         line("", &[]),
         line(
-            "A new key needs an insertion: the table's acquire and release then takes {} for sharded `HashMap`s. \
-             Use `Leases` for such keys.",
-            &[Versus("one_off_u64_t1/maps")],
+            "A CAS takes {} on this machine, and a clock read {}. \
+             Where a CAS is cheap, an uncontended lock is too, so a map with locks pays little until a second thread comes.",
+            CAS_AND_CLOCK,
         ),
         line("", &[]),
         line(

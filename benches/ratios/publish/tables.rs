@@ -10,6 +10,7 @@ pub(super) const ALL: &[Table] = &[
     OBSERVED,
     CALLS,
     RENEWALS,
+    ON_DEMAND,
     MILLION,
     PROBES,
     HELD,
@@ -72,6 +73,14 @@ const RENEWALS: Table = Table {
         ("A message to one of 1,000 actors", "busy_1000/timeouts"),
         ("The same, 30,000", "busy_30000/timeouts"),
     ],
+    saved_only: &[],
+};
+
+const ON_DEMAND: Table = Table {
+    name: "on_demand",
+    heading: "Actors on demand",
+    columns: TIMES_BY_THREADS,
+    rows: &[("A call and its reply", "on_demand_1000*/senders")],
     saved_only: &[],
 };
 
@@ -320,6 +329,8 @@ const TABLE_OPERATIONS: Table = Table {
         ("Grant and release | `u64`", "grant_release_key1k*/best"),
         ("Grant and release | `u128`", "grant_release_key1k_u128*/best"),
         ("Grant and release | `String`", "grant_release_key1k_string*/best"),
+        ("Passed guard | `u64`", "grant_release_passed_key1k*/best"),
+        ("Passed guard | `String`", "grant_release_passed_key1k_string*/best"),
         ("`renew` | `u64`", "renew_key1k*/best"),
         ("`renew` | `u128`", "renew_key1k_u128*/best"),
         ("`renew` | `String`", "renew_key1k_string*/best"),
