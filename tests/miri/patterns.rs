@@ -108,31 +108,29 @@ fn other_threads_find_a_service_and_read_its_state() {
 
 #[test]
 fn find_or_register_races_with_a_drop_and_a_shrink() {
-    let registry = Registry::<u64, Box<u64>>::default();
+    let registry = Registry::<u64, Box<&str>>::default();
     let node = registry.provider("node", TERM);
-    let owners =
-        Vec::from_iter((0..8).map(|key| node.register(key, Box::new(key)).wait().unwrap()));
-    let registered = thread::scope(|scope| {
-        scope.spawn(|| {
-            for owner in owners {
+    let take_over = |key| loop {
+        match node.find_or_register(key, Box::new("new")).wait().unwrap() {
+            FoundOrRegistered::Found(entry) => assert_eq!(**entry.value(), "old"),
+            FoundOrRegistered::Registered(successor) => break successor,
+        }
+        thread::yield_now();
+    };
+    let mut successors = Vec::new();
+    for key in 0..4 {
+        let owner = node.register(key, Box::new("old")).wait().unwrap();
+        thread::scope(|scope| {
+            scope.spawn(|| {
                 drop(owner);
                 registry.shrink_to_fit();
-            }
+            });
+            successors.push(take_over(key));
         });
-        // The keys come in the opposite order, so that the threads cross.
-        let mut registered = Vec::new();
-        for key in (0..8).rev() {
-            match node.find_or_register(key, Box::new(100 + key)).wait().unwrap() {
-                FoundOrRegistered::Found(entry) => assert_eq!(**entry.value(), key),
-                FoundOrRegistered::Registered(owner) => registered.push((key, owner)),
-            }
-        }
-        registered
-    });
-    // No former owner has left its entry behind, or removed its successor's.
-    assert_eq!(registry.entries().len(), registered.len());
-    for (key, _) in &registered {
-        assert_eq!(**registry.get(key).unwrap().value(), 100 + key);
+    }
+    // Neither a former owner nor a shrink has removed a successor's entry.
+    for key in 0..4 {
+        assert_eq!(**registry.get(&key).unwrap().value(), "new");
     }
 }
 
