@@ -1,10 +1,6 @@
 //! What a caller gets when starts and messages fail, hang or call other actors.
 
-use std::future::Future;
-use std::pin::pin;
-use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -12,10 +8,9 @@ use futures_util::future::join_all;
 use leasehold::Leases;
 use leasehold::clock::ManualClock;
 use leasehold::table::LeaseTable;
-use support::pausing::{Pausing, has_paused, pause_at};
 use tokio::runtime::Builder;
 use tokio::task::unconstrained;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, advance, sleep, timeout};
 
 use super::puppet::*;
 use crate::on_demand::{Actors, CallError, Error, Settings};
@@ -82,7 +77,9 @@ async fn a_handler_that_outlasts_its_lease_acknowledges_nothing() {
 async fn each_step_has_a_whole_term() {
     let slow = || Step::Work(TERM);
     let actors = Script::new().on_start(slow).on_stop(slow).actors(SETTINGS);
-    let results = join_all((0..3).map(|id| call(&actors, 1, id, slow()))).await;
+    let calls = join_all((0..3).map(|id| call(&actors, 1, id, slow())));
+    // The actor's task first runs half a term after its lease was granted.
+    let (results, ()) = tokio::join!(biased; calls, advance(TERM / 2));
     assert!(results.iter().all(Result::is_ok));
     assert!(actors.shut_down(TERM * 2).await);
     assert_eq!(actors.shared.saved(1), 3);
@@ -180,34 +177,6 @@ async fn a_full_table_is_no_shutdown() {
     let errors = Vec::from_iter(results.into_iter().filter_map(Result::err));
     assert!(!errors.is_empty());
     assert!(errors.iter().all(|error| matches!(error, CallError::Failed(_))));
-}
-
-/// Preempts a caller in each of its readings of the clock, while the actor runs until it stops.
-#[test]
-fn a_reply_counts_although_it_arrives_just_before_the_end_is_seen() {
-    let mut replies_in_a_pause = 0;
-    for reading in 0.. {
-        let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
-        let runtime = Rc::new(runtime.unwrap());
-        let _context = runtime.enter();
-        let leases = Leases::builder().clock(Pausing(ManualClock::new())).sweep_by_hand().build();
-        let actors: Puppets = Actors::new(leases.into(), Script::new(), SETTINGS);
-
-        let others = runtime.clone();
-        pause_at(reading, move || others.block_on(sleep(IDLE * 2)));
-        let mut call = pin!(call(&actors, 1, 0, Step::Succeed));
-        let polled = call.as_mut().poll(&mut Context::from_waker(Waker::noop()));
-        if !has_paused() {
-            break;
-        }
-        replies_in_a_pause += actors.shared.count(Event::Applied(0));
-        let result = match polled {
-            Poll::Ready(result) => result,
-            Poll::Pending => runtime.block_on(call),
-        };
-        assert_eq!(result.unwrap(), Reply::Count(1));
-    }
-    assert!(replies_in_a_pause > 0);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod calls;
 mod chat;
+mod preempted;
 mod puppet;
 mod shutdown;
 mod simulation;

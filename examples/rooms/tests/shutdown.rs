@@ -62,6 +62,22 @@ async fn callers_that_were_promised_room_delay_no_stop() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn callers_beyond_the_mailbox_do_not_prolong_a_shutdown() {
+    let actors = Script::new().actors(SETTINGS);
+    let calls = join_all((0..100).map(|id| call(&actors, 1, id, Step::Work(STEP))));
+    let shutdown = async {
+        settle().await;
+        actors.shut_down(TERM).await
+    };
+    let (results, is_clean) = tokio::join!(calls, shutdown);
+    assert!(is_clean);
+    // One message had begun, and the mailbox was full.
+    assert_eq!(actors.shared.saved(1), 17);
+    let rejected = results.iter().filter(|result| matches!(result, Err(CallError::Closed)));
+    assert_eq!(rejected.count(), 83);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stop_that_fails_makes_the_shutdown_fail() {
     for step in [Step::Fail, Step::Panic, Step::Hang] {
         let actors = Script::new().on_stop(move || step.clone()).actors(SETTINGS);
