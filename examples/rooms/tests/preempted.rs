@@ -64,7 +64,7 @@ fn a_reply_counts_although_it_arrives_just_before_the_end_is_seen() {
 }
 
 #[test]
-fn a_caller_that_has_lost_its_registration_leaves_the_successor_alone() {
+fn a_caller_that_pauses_for_two_terms_starts_no_second_instance() {
     let outcomes = preempt_each_reading(async |actors, clock| {
         clock.advance(TERM * 2);
         assert!(call(actors, 1, 1, Step::Succeed).await.is_ok());
