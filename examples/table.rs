@@ -8,7 +8,8 @@
 //! Other code can share the table. To pause a partition, hold its lease yourself:
 //!
 //! 1. Revoke the lease with `Revoke::Now`, ignoring `NotHeld`, and acquire the key. If that returns `Held`, the supervisor
-//!    has reassigned it first, so repeat this step.
+//!    has reassigned it first, so repeat this step. With `Revoke::After`, the worker would release the lease itself, which
+//!    counts as a failure.
 //! 2. Call `write` with your token, to fence off the old worker.
 //! 3. Renew your lease for as long as the pause should last. When it ends, the supervisor assigns the partition again.
 //!
@@ -39,7 +40,7 @@ use std::time::{Duration, Instant};
 
 use leasehold::Fenced;
 use leasehold::table::TryAcquireError::{Closed, Full, Held};
-use leasehold::table::{Grant, HolderId, LeaseGuard, LeaseTable};
+use leasehold::table::{Grant, HolderId, LeaseGuard, LeaseTable, Lost};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -63,7 +64,7 @@ struct Shared {
     /// `read` takes no token and fences nobody off, so it is for observers.
     logs: Vec<Fenced<Vec<String>>>,
     stop: AtomicBool,
-    /// How often in a row a worker is replaced, before the supervisor gives up.
+    /// How often in a row a failed worker is replaced, before the supervisor gives up on its partitions.
     max_restarts: u32,
 }
 
@@ -79,8 +80,9 @@ impl Shared {
 /// The work itself renews, as a heartbeat thread would keep the leases of a hung worker. So renew idle partitions too, and
 /// give every wait a timeout.
 ///
-/// Take a pooled connection in `start_up`, and keep it. In a round, the wait for one would use up the term of every
-/// partition. If a round must wait in a queue, first renew all its leases for long enough.
+/// Open a connection of your own in `start_up`, and not one from a pool. A hung worker never returns its connection, so its
+/// successor would wait in the pool while its first term runs. If a round must wait in a queue, first renew all its leases
+/// for longer than that wait's timeout.
 fn work(shared: &Shared, inbox: &Receiver<(usize, Grant)>) -> Result<(), Error> {
     start_up(shared); // Your setup, such as opening a connection.
     let mut owned = Vec::new(); // A return or a panic drops the guards, which releases the leases.
@@ -137,19 +139,27 @@ impl Worker {
         Self { id, sender, grants: Vec::new(), restarts: 0, ready_at: Instant::now() }
     }
 
-    /// Releases this worker's leases, and starts its successor. Fails after too many restarts in a row.
-    fn replace(&mut self, shared: &Arc<Shared>, now: Instant) -> Result<(), Error> {
+    /// Releases this worker's leases, and returns its successor, or `None` after too many restarts in a row.
+    fn replace(&self, shared: &Arc<Shared>, now: Instant) -> Option<Self> {
+        let mut is_revoked = false;
         for grant in &self.grants {
+            // A revoked lease reports `GrantedAgain` once other code has acquired its key.
+            let state = shared.table.check(*grant);
+            is_revoked |= matches!(state, Err(Lost::Revoked | Lost::GrantedAgain { .. }));
             _ = shared.table.release(*grant); // Never ends another holder's lease.
+        }
+        if is_revoked {
+            // The worker has not failed, so this neither counts nor backs off.
+            let Self { restarts, ready_at, .. } = *self;
+            return Some(Self { restarts, ready_at, ..Self::spawn(shared.clone()) });
         }
         let restarts = if now < self.ready_at + STABLE { self.restarts } else { 0 };
         if restarts == shared.max_restarts {
-            return Err(format!("a worker still fails after {restarts} restarts").into());
+            eprintln!("giving up on worker {} after {restarts} restarts", self.id); // Your alert.
+            return None;
         }
-        *self = Self::spawn(shared.clone());
-        self.restarts = restarts + 1;
-        self.ready_at = now + BACKOFF * 2_u32.pow(restarts);
-        Ok(())
+        let ready_at = now + BACKOFF * 2_u32.pow(restarts);
+        Some(Self { restarts: restarts + 1, ready_at, ..Self::spawn(shared.clone()) })
     }
 
     fn assign(&mut self, shared: &Shared, partition: usize) -> Result<(), Error> {
@@ -171,18 +181,18 @@ impl Worker {
 /// its startup is replaced when its first term ends.
 ///
 /// The restarts are limited, as the startup can hang every time, or a record can always fail. Such a record also stalls the
-/// worker's other partitions, and each hang leaks a thread. At the limit, this returns an error, which stops all workers.
-/// A revocation counts as a restart too.
+/// worker's other partitions, and each hang leaks a thread. At the limit, that worker's partitions stay unassigned, and the
+/// other workers continue. A replacement after a revocation does not count, and has no backoff.
 fn supervise(shared: &Arc<Shared>) -> Result<(), Error> {
-    let mut workers = Vec::from_iter((0..WORKERS).map(|_| Worker::spawn(shared.clone())));
+    let mut workers = Vec::from_iter((0..WORKERS).map(|_| Some(Worker::spawn(shared.clone()))));
     while !shared.stop.load(Relaxed) && !shared.table.is_closed() {
         for partition in (0..shared.logs.len()).filter(|key| shared.table.inspect(key).is_none()) {
-            let worker = &mut workers[partition % WORKERS];
+            let slot = &mut workers[partition % WORKERS];
+            let Some(worker) = slot else { continue };
             if worker.grants.iter().any(|grant| shared.table.check(*grant).is_err()) {
                 eprintln!("replacing worker {}, which has lost a lease", worker.id);
-                worker.replace(shared, Instant::now())?;
-            }
-            if Instant::now() >= worker.ready_at {
+                *slot = worker.replace(shared, Instant::now());
+            } else if Instant::now() >= worker.ready_at {
                 worker.assign(shared, partition)?;
             }
         }
@@ -198,7 +208,7 @@ fn start_up(_shared: &Shared) {
 
 fn open(_shared: &Shared, _partition: usize) {
     #[cfg(test)]
-    tests::open(_shared);
+    tests::open(_shared, _partition);
 }
 
 /// The offset at which partition 0 hangs and partition 1 panics, once each.

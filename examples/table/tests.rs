@@ -26,11 +26,11 @@ pub(super) fn start_up(shared: &Shared) {
 /// The table whose partitions are slow to open.
 static SLOW_TO_OPEN: OnceLock<TableId> = OnceLock::new();
 
-/// The table whose partitions cannot be opened.
+/// The table whose partition 0 cannot be opened.
 static FAILS_TO_OPEN: OnceLock<TableId> = OnceLock::new();
 
-pub(super) fn open(shared: &Shared) {
-    if FAILS_TO_OPEN.get() == Some(&shared.table.id()) {
+pub(super) fn open(shared: &Shared, partition: usize) {
+    if partition == 0 && FAILS_TO_OPEN.get() == Some(&shared.table.id()) {
         std::panic::resume_unwind(Box::new("a panic that prints nothing"));
     }
     if SLOW_TO_OPEN.get() == Some(&shared.table.id()) {
@@ -224,18 +224,52 @@ fn a_failed_startup_is_retried_but_not_at_once() {
 }
 
 #[test]
-fn the_supervisor_backs_off_and_gives_up_on_a_partition_that_always_fails() {
-    let shared = Arc::new(Shared { max_restarts: 3, ..Shared::new(1) });
+fn the_supervisor_backs_off_and_gives_up_only_on_the_worker_that_always_fails() {
+    let shared = Arc::new(Shared { max_restarts: 3, ..Shared::new(2) });
     FAILS_TO_OPEN.set(shared.table.id()).unwrap();
+    // Partition 1 is paused meanwhile, so all further grants are of partition 0.
+    let pause = shared.table.try_acquire(&1, HolderId::mint(), HOUR).unwrap().into_grant();
     let begun = Instant::now();
-    let Service { shared, supervisor } = Service::start(shared);
-    wait_until("all threads have ended", || Arc::strong_count(&shared) == 1);
-
-    let error = supervisor.join().unwrap().unwrap_err();
-    assert_eq!(error.to_string(), "a worker still fails after 3 restarts");
-    assert_eq!(shared.table.stats().grants, 4);
+    let service = Service::start(shared);
+    let table = &service.shared.table;
+    let attempts = || table.stats().grants - 1;
+    wait_until("the last restart", || attempts() >= 4);
     // Load can only make this later.
     assert!(begun.elapsed() >= BACKOFF * (1 + 2 + 4), "the restarts came at once");
+    thread::sleep(BACKOFF * 16); // Twice the next backoff.
+    assert_eq!(attempts(), 4);
+
+    table.release(pause).unwrap();
+    service.expect_progress([1]);
+    service.stop();
+}
+
+#[test]
+fn a_revocation_neither_counts_nor_backs_off() {
+    for is_paused in [false, true] {
+        let shared = new_shared();
+        let table = &shared.table;
+        let mut worker = Worker::spawn(shared.clone());
+        worker.restarts = shared.max_restarts;
+        let grant = |key| table.try_acquire(&key, worker.id, HOUR).unwrap().into_grant();
+        worker.grants = vec![grant(0), grant(WORKERS)];
+        table.revoke(&0, Revoke::Now).unwrap();
+        let _pause = is_paused.then(|| table.try_acquire(&0, HolderId::mint(), HOUR).unwrap());
+
+        let successor = worker.replace(&shared, Instant::now()).expect("the worker is replaced");
+        assert_eq!((successor.restarts, successor.ready_at), (worker.restarts, worker.ready_at));
+        assert!(table.inspect(&WORKERS).is_none());
+    }
+}
+
+#[test]
+fn there_can_be_more_revocations_than_restarts() {
+    let service = Service::running();
+    for _ in 0..=service.shared.max_restarts {
+        _ = service.shared.table.revoke(&0, Revoke::Now);
+        service.expect_progress([0, WORKERS]);
+    }
+    service.stop();
 }
 
 #[test]
@@ -244,7 +278,7 @@ fn the_backoff_doubles_until_a_worker_is_stable() {
     let mut worker = Worker::spawn(shared.clone());
     for (lasted, factor) in [(POLL, 1), (POLL, 2), (POLL, 4), (STABLE, 1), (POLL, 2)] {
         let failed_at = worker.ready_at + lasted;
-        worker.replace(&shared, failed_at).unwrap();
+        worker = worker.replace(&shared, failed_at).unwrap();
         assert_eq!(worker.ready_at - failed_at, BACKOFF * factor);
     }
 }
