@@ -56,6 +56,8 @@ async fn actor(
 ) -> Result<(), Error> {
     lease.renew()?; // Keep this first: it replaces the supervisor's limit by one term.
     let host = lease.key().clone();
+    // The waits for a socket need no timeout: no visit has a deadline, `run` frees each socket
+    // within a term, and each actor has at most one place in the queue.
     let socket = lease.renew_until(crawler.sockets.acquire()).await??;
     lease.run(async |_| connect(socket, &host).await).await??;
     _ = started.send(());

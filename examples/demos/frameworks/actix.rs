@@ -82,7 +82,7 @@ impl Handler<Deposit> for Account {
 
 async fn deposit(lease: Option<&mut Lease>, ledger: &Ledger, amount: u64) -> Result<u64, Error> {
     let lease = lease.ok_or("the actor has no lease")?;
-    let connection = lease.renew_until(ledger.connect()).await?;
+    let connection = lease.renew_until(ledger.connect()).await??;
     let token = lease.renew()?;
     Ok(lease.run(async |_| connection.deposit(token, amount).await).await??)
 }

@@ -67,7 +67,7 @@ impl Message<Deposit> for Account {
         _: &mut Context<Self, Self::Reply>,
     ) -> Self::Reply {
         let lease = self.lease.as_mut().expect("the actor is running");
-        let connection = lease.renew_until(self.ledger.connect()).await?;
+        let connection = lease.renew_until(self.ledger.connect()).await??;
         let token = lease.renew()?;
         Ok(lease.run(async |_| connection.deposit(token, deposit.0).await).await??)
     }

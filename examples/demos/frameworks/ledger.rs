@@ -3,7 +3,9 @@
 
 use leasehold::{AcquireError, Fenced, Holder, StaleToken, Token};
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 use tokio::sync::Notify;
+use tokio::time::{error::Elapsed, timeout};
 
 /// The balance of one account. Clones share it.
 #[derive(Clone, Default)]
@@ -23,8 +25,10 @@ pub(crate) struct Connection<'a>(&'a State);
 
 /// What happens to a request.
 pub(crate) enum Fault {
-    /// It gets no connection until [`Ledger::resume`].
-    Queue,
+    /// It gets no connection until [`Ledger::resume`], and fails if the pool times out first.
+    Queue {
+        pool_timeout: Duration,
+    },
     /// It gets stuck on its way, so that its caller hangs.
     Hang,
     /// It waits for [`Ledger::resume`].
@@ -47,7 +51,7 @@ impl Connection<'_> {
             }
             // Unlike `panic!`, this prints nothing.
             Some(Fault::Panic) => std::panic::resume_unwind(Box::new("the driver crashes")),
-            Some(Fault::Queue) | None => {}
+            Some(Fault::Queue { .. }) | None => {}
         }
         self.0.balance.write(token, |balance| {
             *balance += amount;
@@ -57,14 +61,15 @@ impl Connection<'_> {
 }
 
 impl Ledger {
-    /// Waits for a free connection.
-    pub(crate) async fn connect(&self) -> Connection<'_> {
-        let fault = self.0.next_fault.lock().unwrap().take_if(|it| matches!(it, Fault::Queue));
-        if fault.is_some() {
+    /// Waits for a free connection, and fails after the pool's timeout.
+    pub(crate) async fn connect(&self) -> Result<Connection<'_>, Elapsed> {
+        let is_queue = |fault: &mut Fault| matches!(fault, Fault::Queue { .. });
+        let fault = self.0.next_fault.lock().unwrap().take_if(is_queue);
+        if let Some(Fault::Queue { pool_timeout }) = fault {
             self.0.paused.notify_one();
-            self.0.resumed.notified().await;
+            timeout(pool_timeout, self.0.resumed.notified()).await?;
         }
-        Connection(&self.0)
+        Ok(Connection(&self.0))
     }
 
     /// Sets the fault of the next request.
@@ -94,6 +99,6 @@ impl Ledger {
     /// Lets the stuck request arrive. Cancelling its caller has not withdrawn it.
     pub(crate) async fn deliver_late(&self) -> Result<u64, StaleToken> {
         let &(token, amount) = self.0.stuck.get().expect("a request is stuck");
-        self.connect().await.deposit(token, amount).await
+        Connection(&self.0).deposit(token, amount).await
     }
 }

@@ -46,10 +46,12 @@ impl Actor for Account {
         let Request::Deposit(amount, reply) = request;
         let mut lease = self.lease.lock().await;
         let lease = lease.as_mut().expect("the actor is running");
-        let connection = lease.renew_until(self.ledger.connect()).await?;
-        let token = lease.renew()?;
-        let balance = lease.run(async |_| connection.deposit(token, amount).await).await??;
-        let _ = reply.send(balance); // The caller may have gone.
+        // If the pool times out, dropping `reply` fails the call. An error would stop the actor.
+        if let Ok(connection) = lease.renew_until(self.ledger.connect()).await? {
+            let token = lease.renew()?;
+            let balance = lease.run(async |_| connection.deposit(token, amount).await).await??;
+            let _ = reply.send(balance); // The caller may have gone.
+        }
         lease.renew_for(Duration::MAX)?;
         Ok(())
     }

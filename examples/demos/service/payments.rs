@@ -48,7 +48,8 @@ pub(crate) async fn pay_once(app: &App, key: &str, order: &str) -> Result<String
         }
         // Time in the pool's queue is not a hang, so no duplicate should take over meanwhile.
         let bank = lease.renew_until(app.bank.connect()).await;
-        let bank = bank.map_err(|_| StatusCode::GATEWAY_TIMEOUT)?;
+        let bank = bank.map_err(|_| StatusCode::GATEWAY_TIMEOUT)?; // The lease is lost.
+        let bank = bank.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?; // The pool has timed out.
         let mine = bank.call(key, order).await.map_err(|error| match error {
             ProviderError::Unavailable => StatusCode::BAD_GATEWAY,
             ProviderError::Rejected => StatusCode::PAYMENT_REQUIRED,

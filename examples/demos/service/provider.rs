@@ -3,15 +3,22 @@
 use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
+use tokio::time::{error::Elapsed, timeout};
 
 /// The size of a provider's connection pool.
 pub(crate) const CONNECTIONS: usize = 64;
+
+/// Well below `Config::payment_timeout`, so that a payment that gets a connection has time to use it.
+const POOL_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone)]
 pub(crate) struct Provider {
     calls: mpsc::Sender<Call>,
     pool: Arc<Semaphore>,
+    /// The longest wait for a connection.
+    pub(crate) pool_timeout: Duration,
 }
 
 /// A connection from a provider's pool.
@@ -43,7 +50,7 @@ impl Provider {
     pub(crate) fn scripted() -> (Self, Calls) {
         let (calls, receiver) = mpsc::channel(CONNECTIONS);
         let pool = Arc::new(Semaphore::new(CONNECTIONS));
-        (Self { calls, pool }, Calls(receiver))
+        (Self { calls, pool, pool_timeout: POOL_TIMEOUT }, Calls(receiver))
     }
 
     /// Returns a provider that prints each call, and responds with its number.
@@ -60,10 +67,10 @@ impl Provider {
         provider
     }
 
-    /// Waits for a free connection.
-    pub(crate) async fn connect(&self) -> Connection<'_> {
-        let permit = self.pool.acquire().await.expect("the pool is never closed");
-        Connection { calls: &self.calls, _permit: permit }
+    /// Waits for a free connection, and fails after the pool's timeout.
+    pub(crate) async fn connect(&self) -> Result<Connection<'_>, Elapsed> {
+        let permit = timeout(self.pool_timeout, self.pool.acquire()).await?;
+        Ok(Connection { calls: &self.calls, _permit: permit.expect("the pool is never closed") })
     }
 }
 

@@ -24,7 +24,8 @@ pub(crate) fn queue_receipt(app: &App, key: &str, text: &str) {
 }
 
 async fn send_receipt(mail: Provider, job: Job<String>) -> Result<(), BoxError> {
-    let connection = job.renew_until(mail.connect()).await?; // Time in this queue is not a hang.
+    // Time in the pool's queue is not a hang. If the pool times out, the job is retried.
+    let connection = job.renew_until(mail.connect()).await??;
     match connection.call(job.key(), job.item()).await {
         Ok(_) => Ok(()),
         Err(error @ ProviderError::Unavailable) => Err(error.into()),

@@ -10,7 +10,7 @@ use crate::payments::pay_once;
 use crate::provider::{CONNECTIONS, Connection, Provider};
 use crate::{App, Config};
 use axum::http::StatusCode;
-use futures_util::future::join_all;
+use futures_util::future::try_join_all;
 use leasehold::claims::Claims;
 use leasehold::{Flights, Leases, Sessions};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ fn app_on_tokio(config: Config, bank: Provider, mail: Provider) -> App {
 }
 
 async fn take_all_connections(provider: &Provider) -> Vec<Connection<'_>> {
-    join_all((0..CONNECTIONS).map(|_| provider.connect())).await
+    try_join_all((0..CONNECTIONS).map(|_| provider.connect())).await.unwrap()
 }
 
 fn spawn_payment(

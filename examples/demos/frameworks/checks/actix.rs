@@ -14,6 +14,7 @@ pub(crate) async fn all() -> Result<(), Error> {
     run_checks![
         a_standby_replaces_a_hung_actor().await,
         an_actor_that_queues_for_a_connection_keeps_its_lease().await,
+        a_timeout_of_the_pool_fails_only_its_message().await,
         a_handler_is_called_between_two_messages(Feed::Notify).await,
         a_handler_is_called_between_two_messages(Feed::Timer).await,
         a_handler_is_called_between_two_messages(Feed::MessageStream).await,
@@ -120,7 +121,7 @@ impl Account {
     fn deposit_now(&mut self, amount: u64) {
         let lease = self.lease.as_mut().expect("a synchronous handler finds the lease");
         let token = lease.renew().unwrap();
-        let connection = self.ledger.connect().now_or_never().unwrap();
+        let connection = self.ledger.connect().now_or_never().unwrap().unwrap();
         connection.deposit(token, amount).now_or_never().unwrap().unwrap();
         lease.renew_for(Duration::MAX).unwrap();
     }
@@ -232,9 +233,18 @@ async fn an_actor_that_queues_for_a_connection_keeps_its_lease() -> Result<(), E
     let holder = Leases::new().holder("node 1", Duration::from_secs(2));
     let ledger = Ledger::default();
     let account = account(&holder, "cash", &ledger).start();
-    ledger.inject(Fault::Queue);
+    ledger.inject(Fault::Queue { pool_timeout: LONG });
     let reply = account.send(Deposit(1));
     let (reply, resumed) = tokio::join!(reply, ledger.resume_after_a_term(&holder));
     assert_eq!(reply??, 1);
     Ok(resumed?)
+}
+
+async fn a_timeout_of_the_pool_fails_only_its_message() -> Result<(), Error> {
+    let (_leases, ledger, account) = setup();
+    let account = account.start();
+    ledger.inject(Fault::Queue { pool_timeout: Duration::from_millis(10) });
+    assert!(account.send(Deposit(1)).await?.is_err());
+    assert_eq!(account.send(Deposit(2)).await??, 2);
+    Ok(())
 }

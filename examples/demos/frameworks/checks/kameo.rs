@@ -16,6 +16,7 @@ pub(crate) async fn all() -> Result<(), Error> {
     run_checks![
         a_standby_replaces_a_hung_actor().await,
         an_actor_that_queues_for_a_connection_keeps_its_lease().await,
+        a_timeout_of_the_pool_fails_only_its_message().await,
         a_revoked_idle_actor_stops(OnPanic::Stop).await,
         a_revoked_idle_actor_stops(OnPanic::Continue).await,
         a_revoked_handler_replies_and_then_stops(OnPanic::Stop).await,
@@ -79,7 +80,7 @@ impl Message<StreamMessage<Deposit, (), ()>> for Account {
     ) -> Self::Reply {
         if let StreamMessage::Next(Deposit(amount)) = message {
             let token = self.lease.as_mut().expect("the actor is running").renew()?;
-            self.ledger.connect().await.deposit(token, amount).await?;
+            self.ledger.connect().await?.deposit(token, amount).await?;
         }
         Ok(())
     }
@@ -189,9 +190,18 @@ async fn an_actor_that_queues_for_a_connection_keeps_its_lease() -> Result<(), E
     let holder = Leases::new().holder("node 1", Duration::from_secs(2));
     let ledger = Ledger::default();
     let account = Account::spawn((holder.clone(), "cash", ledger.clone()));
-    ledger.inject(Fault::Queue);
+    ledger.inject(Fault::Queue { pool_timeout: LONG });
     let reply = deposit(&account, 1);
     let (reply, resumed) = tokio::join!(reply, ledger.resume_after_a_term(&holder));
     assert_eq!(reply?, 1);
     Ok(resumed?)
+}
+
+async fn a_timeout_of_the_pool_fails_only_its_message() -> Result<(), Error> {
+    let (_leases, ledger, cash) = setup(OnPanic::Stop);
+    let account = Account::spawn(cash);
+    ledger.inject(Fault::Queue { pool_timeout: Duration::from_millis(10) });
+    assert!(deposit(&account, 1).await.is_err());
+    assert_eq!(deposit(&account, 2).await?, 2);
+    Ok(())
 }

@@ -12,6 +12,7 @@ pub(crate) async fn all() -> Result<(), Error> {
     run_checks![
         a_standby_replaces_a_hung_actor().await,
         an_actor_that_queues_for_a_connection_keeps_its_lease().await,
+        a_timeout_of_the_pool_fails_only_its_message().await,
         a_supervisor_restarts_and_calls_its_child(End::KillWhileIdle).await,
         a_supervisor_restarts_and_calls_its_child(End::KillInHandler).await,
         a_supervisor_restarts_and_calls_its_child(End::Stop).await,
@@ -179,9 +180,19 @@ async fn an_actor_that_queues_for_a_connection_keeps_its_lease() -> Result<(), E
     let holder = Leases::new().holder("node 1", Duration::from_secs(2));
     let ledger = Ledger::default();
     let account = start(&holder, "cash", &ledger).await?;
-    ledger.inject(Fault::Queue);
+    ledger.inject(Fault::Queue { pool_timeout: LONG });
     let reply = send(&account, 1)?;
     let (reply, resumed) = tokio::join!(reply, ledger.resume_after_a_term(&holder));
     assert_eq!(reply?, 1);
     Ok(resumed?)
+}
+
+async fn a_timeout_of_the_pool_fails_only_its_message() -> Result<(), Error> {
+    let holder = Leases::new().holder("node 1", LONG);
+    let ledger = Ledger::default();
+    let account = start(&holder, "cash", &ledger).await?;
+    ledger.inject(Fault::Queue { pool_timeout: Duration::from_millis(10) });
+    assert!(send(&account, 1)?.await.is_err());
+    assert_eq!(send(&account, 2)?.await?, 2);
+    Ok(())
 }

@@ -2,12 +2,13 @@
 
 use super::{app_on_tokio, spawn_payment, take_all_connections};
 use crate::payments::pay_once;
-use crate::provider::{Calls, Provider, ProviderError};
+use crate::provider::{CONNECTIONS, Calls, Provider, ProviderError};
 use crate::{App, Config, DAY};
 use axum::http::StatusCode;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
 
 #[tokio::test(start_paused = true)]
 async fn a_duplicate_takes_over_from_a_hung_payment() {
@@ -165,17 +166,47 @@ async fn a_key_is_bound_to_its_order_while_the_payment_runs() {
 
 #[tokio::test(start_paused = true)]
 async fn no_duplicate_takes_over_from_a_payment_that_queues_for_a_connection() {
-    let (app, mut bank) = app_with_room_for_one();
+    let (mut provider, mut bank) = Provider::scripted();
+    provider.pool_timeout = DAY;
+    let app = Arc::new(app_on_tokio(Config::default(), provider, Provider::printing("mail")));
     let busy = take_all_connections(&app.bank).await;
     let duplicates = [(); 3].map(|()| spawn_payment(&app, "7/a", "tea"));
     sleep(app.config.payment_term * 3).await;
     drop(busy);
 
-    let call = bank.next().await;
+    let call = timeout(app.config.payment_timeout, bank.next()).await.expect("the bank is called");
     sleep(Duration::from_secs(1)).await;
     assert!(bank.is_empty(), "the bank was called again");
     call.succeed("paid");
     for duplicate in duplicates {
         assert_eq!(duplicate.await.unwrap().as_deref(), Ok("paid"));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_overloaded_bank_confirms_what_it_can_and_the_rest_is_rejected() {
+    let (bank, mut calls) = Provider::scripted();
+    let app = Arc::new(app_on_tokio(Config::default(), bank, Provider::printing("mail")));
+    tokio::spawn(async move {
+        while let Some(call) = calls.try_next().await {
+            tokio::spawn(async move {
+                sleep(Duration::from_secs(1)).await;
+                call.succeed("paid");
+            });
+        }
+    });
+
+    // 100 payments per second for a minute. Each connection serves one per second.
+    let mut payments = JoinSet::new();
+    for key in 0..6_000 {
+        let app = app.clone();
+        payments.spawn(async move { pay_once(&app, &format!("7/{key}"), "tea").await });
+        sleep(Duration::from_millis(10)).await;
+    }
+    let results = payments.join_all().await;
+    for status in results.iter().filter_map(|result| result.as_ref().err()) {
+        assert_eq!(*status, StatusCode::SERVICE_UNAVAILABLE);
+    }
+    let confirmed = results.iter().flatten().count();
+    assert!(confirmed >= CONNECTIONS * 60, "only {confirmed} are confirmed");
 }

@@ -92,8 +92,9 @@ async fn a_key_that_is_reused_after_its_expiry_gets_another_receipt() {
 
 #[tokio::test(start_paused = true)]
 async fn a_receipt_that_queues_for_a_connection_loses_no_attempt() {
-    let app =
-        app_on_tokio(Config::default(), Provider::printing("bank"), Provider::printing("mail"));
+    let mut mail = Provider::printing("mail");
+    mail.pool_timeout = DAY;
+    let app = app_on_tokio(Config::default(), Provider::printing("bank"), mail);
     let busy = take_all_connections(&app.mail).await;
     let mailer = start_mailer(&app).unwrap();
     queue_receipt(&app, "7/a", "paid");
@@ -103,4 +104,19 @@ async fn a_receipt_that_queues_for_a_connection_loses_no_attempt() {
 
     let summary = mailer.await.unwrap();
     assert_eq!((summary.finished, summary.failed), (1, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_receipt_is_retried_after_the_pool_has_timed_out() {
+    let app =
+        app_on_tokio(Config::default(), Provider::printing("bank"), Provider::printing("mail"));
+    let busy = take_all_connections(&app.mail).await;
+    let mailer = start_mailer(&app).unwrap();
+    queue_receipt(&app, "7/a", "paid");
+    app.receipts.close();
+    sleep(Duration::from_secs(4)).await; // The pool's timeout is 3 s.
+    drop(busy);
+
+    let summary = mailer.await.unwrap();
+    assert_eq!((summary.finished, summary.failed), (1, 1));
 }
