@@ -33,6 +33,10 @@ fn with_huge_heap(blocks: LargeBlocks, test: fn()) {
     if is_emulated() || unsafe { libc::madvise(ptr::null_mut(), 0, libc::MADV_COLLAPSE) } != 0 {
         return println!("this system cannot collapse huge pages");
     }
+    // SAFETY: the call has no precondition.
+    if unsafe { libc::sysconf(libc::_SC_PAGESIZE) } != 4096 {
+        return println!("these tests assume OS pages of 4 KiB, and huge pages of 2 MiB");
+    }
     let placement = match blocks {
         LargeBlocks::InHeap => ":glibc.malloc.mmap_max=0:glibc.malloc.trim_threshold=0x40000000",
         LargeBlocks::Mapped => "",
@@ -170,7 +174,7 @@ fn the_advice_of_a_shrink_of_many_holders_leaves_huge_pages_to_later_allocations
 }
 
 #[test]
-fn the_guards_of_a_dropped_table_leave_huge_pages_to_later_allocations() {
+fn a_dropped_table_lifts_its_guards() {
     with_huge_heap(LargeBlocks::InHeap, || {
         let table = build(&ManualClock::new(), |setup| setup.shards(8));
         let before = mappings_with_flag("nh");
