@@ -1,7 +1,6 @@
 //! One request of each kind. All threads of a pool share the instance.
 
 use std::cell::Cell;
-use std::hint::black_box;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
@@ -56,7 +55,7 @@ fn holding<S: Sync + 'static, G>(
     state: S,
     acquire: impl Fn(&S, u64) -> G + Sync + 'static,
 ) -> Request {
-    Box::new(move |key| drop(black_box(acquire(&state, key))))
+    Box::new(move |key| drop(acquire(&state, key)))
 }
 
 fn holder() -> Holder<u64> {
@@ -66,7 +65,7 @@ fn holder() -> Holder<u64> {
 fn table<K: Key>(to_key: impl Fn(u64) -> K + Sync + 'static) -> Request {
     let table = LeaseTable::<K>::new();
     let me = HolderId::mint();
-    Box::new(move |key| drop(black_box(table.try_acquire(&to_key(key), me, TERM).unwrap())))
+    Box::new(move |key| drop(table.try_acquire(&to_key(key), me, TERM).unwrap()))
 }
 
 /// The first request for a key inserts its session.

@@ -185,7 +185,8 @@ pub(super) const SUMMARY: Passage = Passage {
         line("", &[]),
         line(
             "Each is the time of one operation, on {}. There are 1,024 recurring keys, except in the second row. \
-             There the table uses huge pages, and the peers do not.",
+             There the table uses huge pages, and the peers do not. On two threads, each renews or takes over its own \
+             [block of keys](docs/performance.md#where-it-is-slower).",
             &[Machines],
         ),
         line("", &[]),
