@@ -182,7 +182,8 @@ impl Worker {
 ///
 /// The restarts are limited, as the startup can hang every time, or a record can always fail. Such a record also stalls the
 /// worker's other partitions, and each hang leaks a thread. At the limit, that worker's partitions stay unassigned, and the
-/// other workers continue. A replacement after a revocation does not count, and has no backoff.
+/// other workers continue. Once none is left, this returns an error. A replacement after `Revoke::Now` does not count, and
+/// has no backoff.
 fn supervise(shared: &Arc<Shared>) -> Result<(), Error> {
     let mut workers = Vec::from_iter((0..WORKERS).map(|_| Some(Worker::spawn(shared.clone()))));
     while !shared.stop.load(Relaxed) && !shared.table.is_closed() {
@@ -192,6 +193,9 @@ fn supervise(shared: &Arc<Shared>) -> Result<(), Error> {
             if worker.grants.iter().any(|grant| shared.table.check(*grant).is_err()) {
                 eprintln!("replacing worker {}, which has lost a lease", worker.id);
                 *slot = worker.replace(shared, Instant::now());
+                if workers.iter().take(shared.logs.len()).all(Option::is_none) {
+                    return Err("the workers of all partitions have failed".into());
+                }
             } else if Instant::now() >= worker.ready_at {
                 worker.assign(shared, partition)?;
             }

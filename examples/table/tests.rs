@@ -26,11 +26,11 @@ pub(super) fn start_up(shared: &Shared) {
 /// The table whose partitions are slow to open.
 static SLOW_TO_OPEN: OnceLock<TableId> = OnceLock::new();
 
-/// The table whose partition 0 cannot be opened.
-static FAILS_TO_OPEN: OnceLock<TableId> = OnceLock::new();
+/// The tables whose partition 0 cannot be opened.
+static FAILS_TO_OPEN: Mutex<Vec<TableId>> = Mutex::new(Vec::new());
 
 pub(super) fn open(shared: &Shared, partition: usize) {
-    if partition == 0 && FAILS_TO_OPEN.get() == Some(&shared.table.id()) {
+    if partition == 0 && FAILS_TO_OPEN.lock().unwrap().contains(&shared.table.id()) {
         std::panic::resume_unwind(Box::new("a panic that prints nothing"));
     }
     if SLOW_TO_OPEN.get() == Some(&shared.table.id()) {
@@ -226,7 +226,7 @@ fn a_failed_startup_is_retried_but_not_at_once() {
 #[test]
 fn the_supervisor_backs_off_and_gives_up_only_on_the_worker_that_always_fails() {
     let shared = Arc::new(Shared { max_restarts: 3, ..Shared::new(2) });
-    FAILS_TO_OPEN.set(shared.table.id()).unwrap();
+    FAILS_TO_OPEN.lock().unwrap().push(shared.table.id());
     // Partition 1 is paused meanwhile, so all further grants are of partition 0.
     let pause = shared.table.try_acquire(&1, HolderId::mint(), HOUR).unwrap().into_grant();
     let begun = Instant::now();
@@ -242,6 +242,15 @@ fn the_supervisor_backs_off_and_gives_up_only_on_the_worker_that_always_fails() 
     table.release(pause).unwrap();
     service.expect_progress([1]);
     service.stop();
+}
+
+#[test]
+fn the_supervisor_fails_once_no_worker_is_left() {
+    let shared = Arc::new(Shared { max_restarts: 1, ..Shared::new(1) });
+    FAILS_TO_OPEN.lock().unwrap().push(shared.table.id());
+    let service = Service::start(shared);
+    wait_until("the supervisor returns", || service.supervisor.is_finished());
+    assert!(service.supervisor.join().unwrap().is_err());
 }
 
 #[test]
