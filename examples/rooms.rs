@@ -18,6 +18,7 @@ use std::time::Duration;
 use leasehold::Lease;
 use leasehold::registry::Registry;
 use tokio::task::JoinSet;
+use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
 use database::Database;
@@ -31,7 +32,7 @@ impl Actor for Room {
     type Key = String;
     type Shared = Database;
     type Message = String;
-    type Reply = usize; // The number of the post.
+    type Reply = Result<usize, Elapsed>; // The number of the post, or the pool's timeout.
 
     async fn start(chat: &Arc<Actors<Self>>, lease: &mut Lease<String>) -> Result<Self, Error> {
         // The wait for a pooled connection does not count against the term. The query does.
@@ -45,11 +46,14 @@ impl Actor for Room {
         chat: &Arc<Actors<Self>>,
         lease: &mut Lease<String>,
         post: String,
-    ) -> Result<usize, Error> {
-        let connection = lease.renew_until(chat.shared.connect()).await??;
+    ) -> Result<Self::Reply, Error> {
+        let connection = match lease.renew_until(chat.shared.connect()).await? {
+            Ok(connection) => connection,
+            Err(busy) => return Ok(Err(busy)), // With `?`, this healthy room would restart.
+        };
         connection.append(lease.key(), lease.token(), post).await?; // Saves before it replies.
         self.posts += 1;
-        Ok(self.posts)
+        Ok(Ok(self.posts))
     }
 }
 
@@ -65,7 +69,7 @@ async fn main() -> Result<(), Error> {
 
     let lobby = "lobby".to_owned();
     let call = chat.call(&lobby, "hello".to_owned());
-    let number = timeout(Duration::from_secs(10), call).await??;
+    let number = timeout(Duration::from_secs(10), call).await???;
     println!("the lobby saved post {number}");
 
     show_a_burst_and_a_hang(&chat).await?;
@@ -83,7 +87,7 @@ async fn show_a_burst_and_a_hang(chat: &Arc<Actors<Room>>) -> Result<(), Error> 
         calls.spawn(async move { chat.call(&format!("room {room}"), "hello".to_owned()).await });
     }
     for result in calls.join_all().await {
-        result?;
+        result??;
     }
     println!("100 rooms started, and saved a post each");
 
@@ -94,6 +98,6 @@ async fn show_a_burst_and_a_hang(chat: &Arc<Actors<Room>>) -> Result<(), Error> 
         chat.call(&lobby, "still there?".to_owned()),
     );
     println!("a post hung: {}", hung.err().ok_or("the post did not hang")?);
-    println!("the lobby's successor saved post {}", healthy?);
+    println!("the lobby's successor saved post {}", healthy??);
     Ok(())
 }

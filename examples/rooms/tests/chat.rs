@@ -26,7 +26,9 @@ fn chat(pool_timeout: Duration) -> (Chat, Registry<String, Mailbox<Room>>) {
 
 async fn post(chat: &Chat, room: &str, text: &str) -> Result<usize, CallError> {
     let room = room.to_owned();
-    timeout(PATIENCE, chat.call(&room, text.to_owned())).await.expect("the call never ends")
+    let call = timeout(PATIENCE, chat.call(&room, text.to_owned()));
+    let reply = call.await.expect("the call never ends")?;
+    reply.map_err(|busy| CallError::Failed(Arc::new(busy)))
 }
 
 #[tokio::test(start_paused = true)]
@@ -74,6 +76,20 @@ async fn a_short_pool_timeout_keeps_an_overloaded_database_useful() {
     assert!(results.iter().all(Result::is_ok), "a caller has timed out");
     let saved = results.iter().flatten().flatten().count();
     assert!(saved > 1_000, "{saved} of at most 2,000");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pool_timeout_does_not_restart_a_room() {
+    let (chat, rooms) = chat(TERM);
+    post(&chat, "lobby", "first").await.unwrap();
+    let room = rooms.get("lobby").unwrap();
+
+    let all_connections = join_all((0..4).map(|_| chat.shared.connect())).await;
+    assert!(post(&chat, "lobby", "second").await.is_err());
+    drop(all_connections);
+
+    assert_eq!(post(&chat, "lobby", "third").await.unwrap(), 2);
+    assert!(room.lease().check().is_ok());
 }
 
 #[tokio::test(start_paused = true)]
