@@ -133,7 +133,9 @@ fn fills_huge_page(item_bytes: usize, len: usize) -> bool {
 pub(crate) fn layout_of(item_bytes: usize, align: usize, len: usize, huge_pages: bool) -> Layout {
     let bytes = item_bytes * len;
     let layout = if huge_pages && fills_huge_page(item_bytes, len) {
-        let guard_start = bytes.max(HUGE_PAGE).next_multiple_of(GUARD_BYTES.max(1));
+        let end = bytes.max(HUGE_PAGE);
+        // A build without guards rounds nothing.
+        let guard_start = end.checked_next_multiple_of(GUARD_BYTES).unwrap_or(end);
         Layout::from_size_align(guard_start + GUARD_BYTES, align.max(HUGE_PAGE))
     } else {
         Layout::from_size_align(bytes, align)
