@@ -18,9 +18,7 @@ use crate::table::store::word::State;
 
 /// A page keeps its recurring keys if at least one in so many of its idle keys is one-off. That bounds how many idle keys
 /// are copied for each that is evicted.
-///
-/// With more, the search too rarely falls back to the pages without one-off keys, and former keys can pile up there.
-const ONE_OFF_SHARE: usize = 6;
+const ONE_OFF_SHARE: usize = 8;
 
 /// The search for one-off keys ends when it has passed so many recurring ones, and evicts the first page of those instead.
 const SPARED_MAX: usize = 96;

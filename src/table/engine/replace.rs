@@ -37,11 +37,11 @@ use crate::table::store::word::{DEADLINE_MAX, TICK_SLACK, Word, past};
 /// It is below [`CHURN_INSERTIONS_MAX`], so that a page of one-off keys evicts them instead of copying them all.
 const KEEP_MAX: usize = CHURN_INSERTIONS_MAX - 1;
 
-/// At `max_capacity`, a key has stopped recurring if it has been idle so many times as long as each one-off key of its page.
+/// At `max_capacity`, a key has stopped recurring if its idle time exceeds this percentage of that of each one-off key in its page.
 ///
 /// With less, keys that do recur are evicted by chance. With more, former keys crowd out those that await their second
 /// grant, and an overloaded table copies more keys for each eviction.
-const IDLE_FACTOR_MAX: u64 = 2;
+const IDLE_PERCENT_MAX: u64 = 175;
 
 /// Which keys a replacement leaves behind.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -217,7 +217,8 @@ impl<K: Clone> ReplacementPlan<K> {
                 oldest = oldest.min(word.tick());
             }
         }
-        let idle_max = (time - oldest).saturating_add(TICK_SLACK).saturating_mul(IDLE_FACTOR_MAX);
+        let waited = (time - oldest).saturating_add(TICK_SLACK);
+        let idle_max = waited.saturating_mul(IDLE_PERCENT_MAX) / 100;
         let recurring_from = time.saturating_sub(idle_max);
 
         for index in Indices(self.keep) {

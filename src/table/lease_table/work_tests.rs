@@ -77,7 +77,7 @@ fn use_for_a_tick(table: &Table, key: u64) {
 #[cfg(not(leasehold_tiny))]
 #[test]
 fn a_full_table_keeps_its_recurring_keys() {
-    // With 256 shards, a page has about two keys, so the age of its oldest one-off key is a noisy sample: 9 ± 2 in 1,000.
+    // With 256 shards, a page has about two keys, so the age of its oldest one-off key is a noisy sample: about 11 in 1,000.
     for (limit, shards, bound) in [(300, 8, 10), (600, 256, 20), (2_000, 8, 10), (20_000, 8, 10)] {
         for builder in [builder(), builder().retention(TERM)] {
             let table = builder.shards(shards).max_capacity(limit as usize).build().unwrap();
