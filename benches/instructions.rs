@@ -959,6 +959,7 @@ fn median_count(name: &str) -> io::Result<u64> {
     let runs = match name {
         // Single counts span more than the slack.
         "lease_scan_visit" | "grant_release_aged" | "grant_release_evicting" | "session_aged" => 21,
+        "registry_get" => 21,
         _ if is_seeded => 5,
         _ => 1,
     };
