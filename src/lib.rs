@@ -171,8 +171,8 @@
 //! | Keys | Fastest | Why |
 //! |---|---|---|
 //! | come and go, such as request or job ids, even with 100,000 held | [`Leases`] | the index neither inserts nor evicts keys |
-//! | the same, without a TTL | [`KeyedLock`] | it also reads no clock |
 //! | recur, such as a fixed set of accounts or partitions | [`table::LeaseTable`] | a known key takes one CAS, but a new one an insertion |
+//! | of either kind, without a TTL | [`KeyedLock`] | it uses the index, and reads no clock |
 //!
 //! A subscription to a table's releases has [a cost](docs::performance#histograms-and-subscriptions) that can outweigh its lead.
 //!
