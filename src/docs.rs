@@ -1,9 +1,9 @@
-//! The manual. Its sources are in `docs/`, and in `UPGRADING.md`.
+//! The manual. Its sources are in `docs/`, `UPGRADING.md` and `benches/README.md`.
 //!
 //! | Page | Contents |
 //! |---|---|
 //! | [`guide`] | choosing a type, glossary, fencing, testing, guarantees |
-//! | [`actors`] | actors and thread pools: a supervisor, a shutdown, a test, actors on demand |
+//! | [`actors`] | actors on demand, a supervised task per actor, thread pools |
 //! | [`service`] | in a web service: a limit per tenant, logins, jobs, shutdown |
 //! | [`table`] | the lease table: supervised partitions, the sweeper, metrics |
 //! | [`lock`] | keyed locks that never expire, and their reports |
@@ -25,7 +25,9 @@
 //! | [`grantors`] | implementing a backend |
 //! | [`operations`] | memory, threads, overload, tuning |
 //! | [`limits`] | bounds, blocking code, clocks, forks |
-//! | [`performance`] | benchmarks and results |
+//! | [`edges`] | edge cases: all sizes, threads, delays and exceptions |
+//! | [`performance`] | the cost of each type, and why it wins or loses |
+//! | [`benchmarks`] | the method, and all results |
 //! | [`upgrading`] | what users of earlier commits must change |
 //!
 //! For contributors, [`protocol`] explains and proves the table's algorithm, [`short_leases`] the fast path in front
@@ -65,6 +67,8 @@ page!(grantors, "../docs/grantors.md");
 #[cfg(any(doc, doctest))]
 page!(actors, "../docs/actors.md");
 #[cfg(any(doc, doctest))]
+page!(edges, "../docs/internals/edges.md");
+#[cfg(any(doc, doctest))]
 page!(frameworks, "../docs/frameworks.md");
 #[cfg(any(doc, doctest))]
 page!(operations, "../docs/operations.md");
@@ -72,6 +76,9 @@ page!(operations, "../docs/operations.md");
 page!(service, "../docs/service.md");
 #[cfg(any(doc, doctest))]
 page!(table, "../docs/table.md");
+// A symbolic link to `benches/README.md`. That folder is a package, so the crate's archive would lack the file itself.
+#[cfg(any(doc, doctest))]
+page!(benchmarks, "benchmarks.md");
 page!(limits, "../docs/limits.md");
 page!(performance, "../docs/performance.md");
 page!(upgrading, "../UPGRADING.md");
