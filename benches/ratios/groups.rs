@@ -14,8 +14,8 @@ use crate::measure::Pace;
 use crate::report::Report;
 use crate::{
     actors, bursts, busy, calls, cells, claims, convoy, growth, handover, held, lapse, lasting,
-    million, observed, on_demand, one_off, permits, pool, registry, requests, runner,
-    session_values, tail, transfers, turnover, values,
+    million, observed, one_off, permits, pool, registry, requests, runner, session_values, tail,
+    transfers, turnover, values,
 };
 
 /// Tells a child process the file of its group. It has the arguments of its parent.
@@ -40,7 +40,6 @@ pub(crate) const GROUPS: &[Group] = &[
     Group::plain("calls.rs", calls::calls).with_table(),
     Group::plain("lasting.rs", lasting::lasting),
     Group::plain("actors.rs", actors::actors),
-    Group::plain("on_demand.rs", on_demand::on_demand),
     Group::plain("held.rs", held::held).with_table_in("_t1/"),
     Group::plain("tail.rs", tail::tail).with_table(),
     Group::on_traces("keyed/replay.rs", replay::scenarios),

@@ -53,10 +53,6 @@ pub(super) const OVERVIEW: Passage = Passage {
             &[FastestPeer(&["registry_get_u64_t1/dashmap"])],
         ),
         line(
-            "| A call to one of 1,000 [actors on demand][demand] | {} |",
-            &[FastestPeer(&["on_demand_1000_t1/senders"])],
-        ),
-        line(
             "| `Pool`: an empty closure, 64 callers | {} |",
             &[FastestPeer(&[
                 "pool_tasks64_0us/spawn_blocking",

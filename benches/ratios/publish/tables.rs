@@ -10,7 +10,6 @@ pub(super) const ALL: &[Table] = &[
     OBSERVED,
     CALLS,
     RENEWALS,
-    ON_DEMAND,
     MILLION,
     PROBES,
     HELD,
@@ -73,14 +72,6 @@ const RENEWALS: Table = Table {
         ("A message to one of 1,000 actors", "busy_1000/timeouts"),
         ("The same, 30,000", "busy_30000/timeouts"),
     ],
-    saved_only: &[],
-};
-
-const ON_DEMAND: Table = Table {
-    name: "on_demand",
-    heading: "Actors on demand",
-    columns: TIMES_BY_THREADS,
-    rows: &[("A call and its reply", "on_demand_1000*/senders")],
     saved_only: &[],
 };
 
