@@ -1,15 +1,15 @@
-//! Picks the README's losses: the largest ratios of our run time to a peer's, among all that the pages show.
+//! Picks the losses that `docs/performance.md` lists: the largest ratios of our run time to a peer's, among all that the pages show.
 //!
 //! A comparison counts wherever it appears: as a ratio, as two times, in the chart, or in a handwritten table of
 //! `docs/performance.md` or `benches/README.md`. A new field does not compile until [`Comparison::shown_by`] classifies it. A new baseline,
 //! subject or handwritten table panics until it is listed here.
 
 use super::results::{Field, Results, UNMEASURED, duration};
-use super::{BENCHES, MANUAL, PERFORMANCE, Passage, Table, chart};
+use super::{BENCHES, MANUAL, PERFORMANCE, Passage, Table, chart, conclusion, setups};
 use crate::tail::{self, Subject};
 use crate::{load, path};
 
-/// The number of losses that the README names.
+/// The number of losses that the list names.
 const NAMED: usize = 3;
 
 /// The type and the operation that a cell measures, by a pattern of its name. Only the largest ratio of each counts.
@@ -59,13 +59,14 @@ const SUBJECTS: &[(&str, &str)] = &[
 const CONDITIONS: &[(&str, &str)] = &[
     ("transfers_*_relaxed/dashmap", " with `relaxed_fifo`"),
     ("grant_release_passed_*", " whose guard is passed on"),
-    ("transfers_threads_keys8_*", " while threads contend for eight keys"),
+    ("transfers_threads_keys8_*", " among eight hot ones"),
     ("transfers_tasks_keys16_*", " by tasks on 16 hot keys"),
     ("*_steady/p50", " at p50 under load"),
     ("*_steady/p99", " at p99 under load"),
     ("*_flood_t64/p50", " at p50 under overload"),
     ("*_flood_t64/p99", " at p99 under overload"),
-    ("runner_*_trickle/tokio", " in a trickle"),
+    ("runner_tasks_trickle_*", " in a trickle"),
+    ("runner_threads_trickle_*", " in a trickle"),
     ("tail_equal_*", " on busy CPUs"),
     ("tail_nice_*", " on busy CPUs with mixed priorities"),
     ("*", ""),
@@ -112,7 +113,6 @@ const TAIL_PEERS: [(Subject, &str); 2] =
 /// The handwritten tables, by a pattern of their header. Some end with our rate, a peer's, and the ratio of the times.
 const HANDWRITTEN: &[(&str, Option<Words>)] = &[
     ("| Baseline | Definition |*", None),
-    ("| For | Section of *", None),
     // The build time is no run time.
     ("| Build |*", None),
     // These two have no baseline.
@@ -121,7 +121,7 @@ const HANDWRITTEN: &[(&str, Option<Words>)] = &[
     ("*| pgmq, jobs/s | Ratio |", Some(Words { subject: "a job in PostgreSQL", peer: "pgmq" })),
 ];
 
-/// How the README names a loss.
+/// How the list names a loss.
 #[derive(Clone, Copy)]
 struct Words {
     subject: &'static str,
@@ -163,7 +163,9 @@ impl Comparison {
     /// Returns the comparisons that a page shows with this field of a cell.
     fn shown_by(cell: &str, field: Field) -> Vec<Self> {
         match field {
-            Field::Ratio | Field::Ours | Field::Baseline | Field::NamedBaseline => {
+            Field::Ratio => Vec::from_iter(Self::with_baseline(cell)),
+            Field::Ours | Field::Baseline | Field::NamedBaseline => {
+                assert!(!setups::is_mean(cell), "`{cell}` is a mean, so show only its ratio");
                 Vec::from_iter(Self::with_baseline(cell))
             }
             Field::P50 | Field::P999 | Field::Max => Self::of_latency(cell, field),
@@ -243,10 +245,11 @@ impl Comparison {
 
     fn phrase(&self, results: &Results) -> String {
         let Words { subject, peer } = self.words;
-        let condition = match &self.source {
-            Source::Cell(cell) => lookup(CONDITIONS, cell, "CONDITIONS"),
-            Source::Quotient { ours, .. } => lookup(CONDITIONS, ours, "CONDITIONS"),
-            Source::Handwritten(_) => "",
+        let (condition, threads) = match &self.source {
+            Source::Cell(cell) | Source::Quotient { ours: cell, .. } => {
+                (lookup(CONDITIONS, cell, "CONDITIONS"), setups::threads(cell))
+            }
+            Source::Handwritten(_) => ("", "on two cores"),
         };
         let reader = match &self.source {
             Source::Cell(cell) if matches("lapse_sessions_received_*", cell) => {
@@ -255,8 +258,15 @@ impl Comparison {
             _ => "",
         };
         let Some(times) = self.times(results) else { return format!("{subject} is {UNMEASURED}") };
+        let workload = format!("{subject}{condition}{reader}, {threads}");
+        if let Source::Cell(cell) = &self.source
+            && setups::is_mean(cell)
+        {
+            let multiple = conclusion::multiple(times[0] / times[1]);
+            return format!("{workload}: on average {multiple} the time of {peer}");
+        }
         let [ours, theirs] = times.map(duration);
-        let mut phrase = format!("{subject}{condition}{reader}: {ours}");
+        let mut phrase = format!("{workload}: {ours}");
         // A convoy is the price of the default order.
         if let Source::Cell(cell) = &self.source
             && matches("transfers_threads_*_leases/dashmap", cell)

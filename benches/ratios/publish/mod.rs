@@ -6,16 +6,17 @@
 
 mod bursts;
 pub(crate) mod chart;
+mod conclusion;
 pub(crate) mod losses;
-mod means;
 mod median;
 mod passages;
 pub(crate) mod results;
+mod setups;
 mod tables;
 
 use bench_support::recurring::Operation;
 
-use self::results::{Field, Results};
+use self::results::{Field, Results, UNMEASURED};
 use crate::{load, path, save};
 
 pub(crate) const README: Page =
@@ -26,7 +27,11 @@ const PERFORMANCE: Page = Page {
     passages: &[
         passages::RUN,
         passages::OVERVIEW,
+        passages::MEANS,
+        passages::WINS,
+        passages::SLOWER,
         passages::MIXED_KEYS,
+        passages::LOSSES,
         passages::OBSERVERS,
         bursts::SENTENCE,
     ],
@@ -239,11 +244,33 @@ enum Value {
     LargestRatio(&'static str),
     /// The smallest and the largest of those ratios.
     RatioRange(&'static str),
-    /// The [mean ratio](means) to one peer, from the cells whose names have this ending.
-    MeanRatio(&'static str),
+    /// A ratio, as in "1.09×".
+    Multiple(Ratio),
+    /// A ratio in words, as in "slightly slower".
+    Verdict(Ratio),
+    /// The words and the ratio of each of these cells that is a loss.
+    LossesAmong(&'static [(&'static str, &'static str)]),
     /// A sentence for each command, with its machine.
     Provenance,
     Machines,
+}
+
+/// Our time over a peer's.
+#[derive(Clone, Copy)]
+enum Ratio {
+    Of(&'static str),
+    /// The table's [mean](conclusion::mean) beside one peer, from the cells whose names have this ending.
+    Mean(&'static str),
+}
+
+impl Ratio {
+    fn get(self, results: &Results) -> Option<f64> {
+        let of_cell = |cell: &str| results.get(cell, Field::Ratio);
+        match self {
+            Self::Of(cell) => of_cell(cell),
+            Self::Mean(ending) => conclusion::mean(ending, of_cell),
+        }
+    }
 }
 
 impl Value {
@@ -252,14 +279,21 @@ impl Value {
     fn shown(&self) -> Vec<(String, Field)> {
         match *self {
             Self::Cell(cell, field) => vec![(cell.to_owned(), field)],
-            Self::Versus(cell) => vec![(cell.to_owned(), Field::Ratio)],
+            Self::Versus(cell) => vec![(cell.to_owned(), Field::Ours)],
             Self::FastestPeer(cells) => {
-                cells.iter().map(|&it| (it.to_owned(), Field::Ratio)).collect()
+                cells.iter().map(|&it| (it.to_owned(), Field::Ours)).collect()
+            }
+            Self::Multiple(Ratio::Of(cell)) | Self::Verdict(Ratio::Of(cell)) => {
+                vec![(cell.to_owned(), Field::Ratio)]
+            }
+            Self::LossesAmong(cells) => {
+                cells.iter().map(|&(_, cell)| (cell.to_owned(), Field::Ratio)).collect()
             }
             Self::Losses
             | Self::LargestRatio(_)
             | Self::RatioRange(_)
-            | Self::MeanRatio(_)
+            | Self::Multiple(Ratio::Mean(_))
+            | Self::Verdict(Ratio::Mean(_))
             | Self::Provenance
             | Self::Machines => Vec::new(),
         }
@@ -269,7 +303,9 @@ impl Value {
         match self {
             Self::Losses => losses::cells(),
             Self::LargestRatio(pattern) | Self::RatioRange(pattern) => losses::cells_like(pattern),
-            Self::MeanRatio(ending) => means::cells(ending),
+            Self::Multiple(Ratio::Mean(ending)) | Self::Verdict(Ratio::Mean(ending)) => {
+                conclusion::cells_of_mean(ending)
+            }
             _ => self.shown().into_iter().map(|(cell, _)| cell).collect(),
         }
     }
@@ -298,7 +334,17 @@ impl Value {
             Self::Losses => losses::largest(results),
             Self::LargestRatio(pattern) => losses::largest_ratio(results, pattern),
             Self::RatioRange(pattern) => losses::ratio_range(results, pattern),
-            Self::MeanRatio(ending) => means::ratio(results, ending),
+            Self::Multiple(ratio) => {
+                ratio.get(results).map_or(UNMEASURED.into(), conclusion::multiple)
+            }
+            Self::Verdict(ratio) => {
+                ratio.get(results).map_or(UNMEASURED, conclusion::verdict).into()
+            }
+            Self::LossesAmong(cells) => {
+                let named = |&(words, cell)| Some((words, Ratio::Of(cell).get(results)?));
+                let ratios: Option<Vec<_>> = cells.iter().map(named).collect();
+                ratios.map_or(UNMEASURED.into(), |ratios| conclusion::losses_among(&ratios))
+            }
         }
     }
 }

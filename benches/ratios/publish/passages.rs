@@ -1,9 +1,11 @@
 //! The generated text outside the manual's tables: the words of each line, and the cells of its values.
 
+use super::Ratio::{Mean, Of};
 use super::Value::{
-    Cell, FastestPeer, LargestRatio, Losses, Machines, MeanRatio, Provenance, RatioRange, Versus,
+    Cell, FastestPeer, LargestRatio, Losses, LossesAmong, Machines, Multiple, Provenance,
+    RatioRange, Verdict, Versus,
 };
-use super::results::Field::{Baseline, Ours, Requests, Stalls};
+use super::results::Field::{Baseline, Ours};
 use super::{Line, Passage, Value};
 
 const fn line(text: &'static str, values: &'static [Value]) -> Line {
@@ -53,7 +55,7 @@ pub(super) const OVERVIEW: Passage = Passage {
             &[FastestPeer(&["registry_get_u64_t1/dashmap"])],
         ),
         line(
-            "| `Pool`: an empty closure, 64 callers | {} |",
+            "| `Pool`: an empty closure, eight threads, 64 callers | {} |",
             &[FastestPeer(&[
                 "pool_tasks64_0us/spawn_blocking",
                 "pool_tasks64_0us/rayon",
@@ -62,20 +64,68 @@ pub(super) const OVERVIEW: Passage = Passage {
         ),
         line(
             "| `Claims`: an async job in a backlog | {} |",
-            &[FastestPeer(&["runner_tasks_backlog/tokio", "runner_tasks_backlog/apalis"])],
+            &[FastestPeer(&["runner_tasks_backlog_t1/tokio", "runner_tasks_backlog_t1/apalis"])],
         ),
         line(
             "| The same, against a peer that also retries | {} |",
-            &[FastestPeer(&["runner_tasks_backlog/apalis"])],
+            &[FastestPeer(&["runner_tasks_backlog_t1/apalis"])],
+        ),
+        line(
+            "| Against that peer, two threads | {} |",
+            &[FastestPeer(&["runner_tasks_backlog_t2/apalis"])],
         ),
         line("", &[]),
     ],
 };
 
+/// What is behind the README's conclusion.
+pub(super) const MEANS: Passage = Passage {
+    name: "means",
+    lines: &[
+        line(
+            "Beside `papaya`, the same means are {} on one thread and {} on two.",
+            &[Multiple(Mean("/papaya")), Multiple(Mean("_t2/papaya"))],
+        ),
+        line("", &[]),
+        line("On one thread, a CAS takes {}, and a clock read {}.", CAS_AND_CLOCK),
+    ],
+};
+
+pub(super) const WINS: Passage = Passage {
+    name: "wins",
+    lines: &[
+        line(
+            "- **[Large tables][results: table size and new keys].** With a million recurring keys, \
+             the table takes {} the fastest peer's time on one thread. Only the table uses huge pages.",
+            &[Multiple(Of("grant_release_key1m/best"))],
+        ),
+        line("", &[]),
+    ],
+};
+
+/// The losses that a reader would not expect from the wins.
+pub(super) const SLOWER: Passage = Passage {
+    name: "slower",
+    lines: &[
+        line(
+            "- **[Many held keys][results: held keys].** With 100,000 held, `Leases` takes {} a locked map's time on two threads.",
+            &[Multiple(Of("held_u64_100000_t2/best"))],
+        ),
+        line(
+            "- **[Heartbeats of `Leases`][results: renewals expiries and actors].** They touch more memory than a locked map's, \
+             and take {} its time on one thread.",
+            &[RatioRange("beats_*")],
+        ),
+    ],
+};
+
+pub(super) const LOSSES: Passage =
+    Passage { name: "losses", lines: &[line("{}", &[Losses]), line("", &[])] };
+
 pub(super) const MIXED_KEYS: Passage = Passage {
     name: "mixed_keys",
     lines: &[line(
-        "If each thread's own keys were inserted in random order instead, the table's renewals and takeovers take {} the fastest peer's time.",
+        "If the keys are inserted in random order instead, the table's renewals and takeovers on two threads take {} the fastest peer's time.",
         &[RatioRange("*_mixed_t2/best")],
     )],
 };
@@ -85,7 +135,10 @@ const CAS_AND_CLOCK: &[Value] = &[Cell("calls_cas/clock", Ours), Cell("calls_cas
 
 pub(super) const PRIMITIVES: Passage = Passage {
     name: "primitives",
-    lines: &[line("The CAS takes {}, and the clock read {} (`calls_cas/clock`).", CAS_AND_CLOCK)],
+    lines: &[line(
+        "On one thread, the CAS takes {}, and the clock read {} (`calls_cas/clock`).",
+        CAS_AND_CLOCK,
+    )],
 };
 
 /// The cost of observing a table.
@@ -93,7 +146,7 @@ pub(super) const OBSERVERS: Passage = Passage {
     name: "observers",
     lines: &[
         line(
-            "With `Builder::histograms`, a table's renewal of a `u64` key takes {}, against {} without.",
+            "On one thread, a table's renewal of a `u64` key takes {} with `Builder::histograms`, and {} without.",
             &[Cell("histograms_u64/plain", Ours), Cell("histograms_u64/plain", Baseline)],
         ),
         line(
@@ -109,21 +162,54 @@ pub(super) const EXCLUSIONS: Passage = Passage {
     lines: &[
         line(
             "- A table with a [retention of 100 ms](#expiry-lateness), which we advise against for a TTL of 1 s. \
-             It takes up to {} the peer's time.",
+             On one thread, it takes up to {} the peer's time.",
             &[LargestRatio("lapse_table_tenth_*")],
         ),
         line(
-            "- `Claims` against a bare channel, which cannot redeliver a job. It takes up to {} the channel's time.",
+            "- `Claims` against a bare channel, which cannot redeliver a job. On one to four threads, it takes up to {} the channel's time.",
             &[LargestRatio("*/channel")],
         ),
         line("", &[]),
     ],
 };
 
-/// The README's results. The table has a row for each operation, whichever side wins it.
+/// The README's results: the conclusion, and a row for each operation, whichever side wins it.
+///
+/// The section has at most 160 words beside the table. Any word that says who wins is a value.
 pub(super) const SUMMARY: Passage = Passage {
     name: "results",
     lines: &[
+        line(
+            "With recurring keys, `LeaseTable` is **{} on one thread** ({} the time of a lease built on `dashmap`), and **{} on two** ({}; against `papaya`, {}). \
+             With new keys, it is **{}** ({} a locked map's time, on one thread), so prefer `Leases`.",
+            &[
+                Verdict(Mean("/dashmap")),
+                Multiple(Mean("/dashmap")),
+                Verdict(Mean("_t2/dashmap")),
+                Multiple(Mean("_t2/dashmap")),
+                Multiple(Mean("_t2/papaya")),
+                Verdict(Of("one_off_u64_t1/maps")),
+                Multiple(Of("one_off_u64_t1/maps")),
+            ],
+        ),
+        line("", &[]),
+        line(
+            "Against the fastest keyed lock, `Leases` is {} on one thread ({}), and {} on two ({}). \
+             On one thread, it is slower than a locked map for {}.",
+            &[
+                Verdict(Of("keyed_typical_t1_shared/best")),
+                Multiple(Of("keyed_typical_t1_shared/best")),
+                Verdict(Of("keyed_typical_t2_shared/best")),
+                Multiple(Of("keyed_typical_t2_shared/best")),
+                LossesAmong(&[
+                    ("1,000 held keys", "held_u64_1000_t1/best"),
+                    ("heartbeats", "beats_3000/heaps"),
+                    ("expiries", "expiry_3000/heaps"),
+                    ("two-key requests", "transfers_free_leases/dashmap"),
+                ]),
+            ],
+        ),
+        line("", &[]),
         line(
             "| `LeaseTable` vs the fastest peer | `u64`, 1 thread | `u64`, 2 threads | `String`, 1 thread | `String`, 2 threads |",
             &[],
@@ -180,45 +266,8 @@ pub(super) const SUMMARY: Passage = Passage {
         ),
         line("", &[]),
         line(
-            "Each is the time of one operation, on {}. There are 1,024 recurring keys, except in the second row. \
-             There the table uses huge pages, and the peers do not. On two threads, each renews or takes over its own \
-             [block of keys](docs/performance.md#where-it-is-slower).",
+            "Times are per operation, with 1,024 keys, on {}. Compare only within a cell.",
             &[Machines],
         ),
-        line("", &[]),
-        line(
-            "**A program picks one map, not one per cell.** The table takes {} `dashmap`'s time on one thread, and {} on two. \
-             Beside `papaya`, it takes {} and {}. These are geometric means over the rows with 1,024 keys.",
-            &[
-                MeanRatio("/dashmap"),
-                MeanRatio("_t2/dashmap"),
-                MeanRatio("/papaya"),
-                MeanRatio("_t2/papaya"),
-            ],
-        ),
-        line("", &[]),
-        line(
-            "A CAS takes {} on this machine, and a clock read {}. \
-             Where a CAS is cheap, an uncontended lock is too, so a map with locks pays little until a second thread comes.",
-            CAS_AND_CLOCK,
-        ),
-        line("", &[]),
-        line(
-            "**Stalls on busy CPUs:** {} of {} requests to `LeaseTable` took over 1 ms, {} of {} to `Leases`, \
-             and {} of {} to `dashmap`. This test, on the right of the chart, is `dashmap`'s worst case: \
-             every key is new, so every request takes a write lock.",
-            &[
-                Cell("tail_equal_table", Stalls),
-                Cell("tail_equal_table", Requests),
-                Cell("tail_equal_leases", Stalls),
-                Cell("tail_equal_leases", Requests),
-                Cell("tail_equal_dashmap", Stalls),
-                Cell("tail_equal_dashmap", Requests),
-            ],
-        ),
-        line("", &[]),
-        line("**Our three [largest losses](benches/README.md#largest-losses)** to a peer:", &[]),
-        line("", &[]),
-        line("{}", &[Losses]),
     ],
 };

@@ -62,7 +62,7 @@ const CALLS: Table = Table {
 
 const RENEWALS: Table = Table {
     name: "renewals",
-    heading: "CPU time",
+    heading: "CPU time, one thread",
     columns: TIMES,
     rows: &[
         ("A heartbeat, 3,000 held", "beats_3000/heaps"),
@@ -105,10 +105,10 @@ const HELD: Table = Table {
     name: "held",
     heading: "Held keys",
     columns: &[
-        column("Baseline", &["", "1"], Field::Baseline),
-        column("`Leases`", &["", "1"], Field::Ratio),
-        column("On two threads", &["", "2"], Field::Ratio),
-        column("`LeaseTable`", &["_table", "1"], Field::Ratio),
+        column("Baseline, one thread", &["", "1"], Field::Baseline),
+        column("`Leases`, one thread", &["", "1"], Field::Ratio),
+        column("`Leases`, two threads", &["", "2"], Field::Ratio),
+        column("`LeaseTable`, one thread", &["_table", "1"], Field::Ratio),
     ],
     rows: &[("1,000", "held*_u64_1000_t*/best"), ("1,000,000", "held*_u64_1000000_t*/best")],
     saved_only: &["held*_u64_100000_t*/best", "held*_u64_10000_t*/best", "held*_u64_10_t*/best"],
@@ -142,8 +142,8 @@ const FREE: Table = Table {
     columns: &[
         column("One thread", &["traces_t1"], Field::Ratio),
         column("Two threads", &["traces_t2"], Field::Ratio),
-        column("Beside 10,000 held", &["traces_long_held"], Field::Ratio),
-        column("Cold caches", &["cold"], Field::Ratio),
+        column("One, beside 10,000 held", &["traces_long_held"], Field::Ratio),
+        column("One, cold caches", &["cold"], Field::Ratio),
     ],
     rows: &[
         ("`Leases`, one holder", "keyed_*_shared/best"),
@@ -171,13 +171,16 @@ const CONTENDED: Table = Table {
         column("`KeyedLock`, mean", &["mean_lock"], Field::Ratio),
         column("Worst", &["worst_lock"], Field::Ratio),
     ],
-    rows: &[("Tasks", "contended_tasks_*/best"), ("Threads", "contended_threads_*/best")],
+    rows: &[
+        ("Tasks on two threads", "contended_tasks_*/best"),
+        ("2 or 16 threads", "contended_threads_*/best"),
+    ],
     saved_only: &[],
 };
 
 const QUEUED: Table = Table {
     name: "queued",
-    heading: "Tasks that queue",
+    heading: "Tasks that queue, two threads",
     columns: &[
         column("No timeout", &[""], Field::Ratio),
         column("Both with a timeout", &["_timeout"], Field::Ratio),
@@ -424,17 +427,14 @@ const RUNNER: Table = Table {
         column("To a channel", &["channel"], Field::Ratio),
     ],
     rows: &[
-        ("32 tasks, backlog", "runner_tasks_backlog/*"),
-        ("32 tasks, trickle", "runner_tasks_trickle/*"),
-        ("4 threads, backlog", "runner_threads_backlog/*"),
-        ("4 threads, trickle", "runner_threads_trickle/*"),
+        ("32 tasks on one thread, backlog", "runner_tasks_backlog_t1/*"),
+        ("The same on two threads", "runner_tasks_backlog_t2/*"),
+        ("32 tasks on one thread, trickle", "runner_tasks_trickle_t1/*"),
+        ("The same on two threads", "runner_tasks_trickle_t2/*"),
+        ("4 threads, backlog", "runner_threads_backlog_t1/*"),
+        ("4 threads, trickle", "runner_threads_trickle_t1/*"),
     ],
-    saved_only: &[
-        "runner_tasks_backlog_t1/*",
-        "runner_tasks_backlog_t2/*",
-        "runner_tasks_trickle_t1/*",
-        "runner_tasks_trickle_t2/*",
-    ],
+    saved_only: &[],
 };
 
 const OTHERS: Table = Table {
@@ -451,7 +451,10 @@ const OTHERS: Table = Table {
             "permits_0_of_4/semaphore",
         ),
         ("The last of 1,000 permits | the same", "permits_999_of_1000/semaphore"),
-        ("A handover between threads | a fair `parking_lot` unlock", "handover/parking_lot_fair"),
+        (
+            "A handover between two threads | a fair `parking_lot` unlock",
+            "handover/parking_lot_fair",
+        ),
         ("A request among 512 threads, worst type | two threads", "large_pool_worst_512/two"),
         ("A writer in a convoy of 128 threads, CPU time | a `KeyedLock`", "convoy_write_t128/lock"),
         (

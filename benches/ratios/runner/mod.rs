@@ -1,7 +1,7 @@
 //! A job from its push to the end of its handler: through the runner, and through the other [`queues`].
 //!
-//! One task pushes a batch of jobs, and waits for them. `_t1` and `_t2` are the numbers of tokio workers, and a cell
-//! without either is the geometric mean. A time is wall time per job.
+//! One task pushes a batch of jobs, and waits for them. `_t1` and `_t2` are the numbers of tokio workers.
+//! A time is wall time per job.
 
 mod queues;
 
@@ -46,25 +46,14 @@ pub(crate) fn jobs(report: &Report, pace: Pace) {
 
 impl Executor {
     fn measure(&self, report: &Report, pace: Pace, load: &str, batch: u64) {
-        let cells = |suffix: &str| {
-            let cell = |(name, _): &Queue| format!("runner_{}_{load}{suffix}/{name}", self.name);
-            Vec::from_iter(self.queues[1..].iter().map(cell))
-        };
-        let means = cells("");
-        let mut runs = Vec::new();
         for &workers in self.tokio_workers {
-            let cells = cells(&format!("_t{workers}"));
-            if cells.iter().chain(&means).any(|cell| report.wants(cell)) {
-                let figures = self.compare(pace, workers, batch);
-                for (cell, &figure) in cells.iter().zip(&figures) {
+            let cell = |(name, _): &Queue| format!("runner_{}_{load}_t{workers}/{name}", self.name);
+            let cells = Vec::from_iter(self.queues[1..].iter().map(cell));
+            if cells.iter().any(|cell| report.wants(cell)) {
+                for (cell, figure) in cells.iter().zip(self.compare(pace, workers, batch)) {
                     report.times(cell, figure);
                 }
-                runs.push(figures);
             }
-        }
-        for (baseline, cell) in means.iter().enumerate().filter(|(_, cell)| report.wants(cell)) {
-            let parts = Vec::from_iter(runs.iter().map(|figures| figures[baseline]));
-            report.times(cell, Figure::mean(&parts));
         }
     }
 
