@@ -1,3 +1,5 @@
+// The README defines this link for readers of the repository. The first definition counts.
+#![doc = "[measurements]: https://docs.rs/leasehold/latest/leasehold/docs/benchmarks/#postgresql\n"]
 #![doc = include_str!("../README.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![allow(clippy::too_many_lines, reason = "an exchange with the server reads best in one piece")]
