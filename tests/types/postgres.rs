@@ -4,11 +4,11 @@ use std::borrow::Cow;
 use std::cell::Cell;
 use std::rc::Rc;
 
-use leasehold::Lease;
 use leasehold::leadership::Leadership;
 use leasehold::runner::Job;
+use leasehold::{Lease, Watch};
 use leasehold_postgres::claims::{Claim, Claims, JobExt, Next, NextBatch, Worker};
-use leasehold_postgres::{Connect, Connection, Guard, connect, guard, guard_leader};
+use leasehold_postgres::{Connect, Connection, Guard, connect, guard, guard_leader, guard_watch};
 
 use crate::samples::{any, assert_lacks, assert_send, assert_shared, for_samples, spawn};
 
@@ -27,11 +27,13 @@ fn keys_and_items_that_are_stored_as_text() {
             spawn!(connect("").keys::<$text>());
             spawn!(connect("").keys::<$text>().connection());
             spawn!(guard(any(), &any::<Lease<$text>>()));
+            spawn!(guard_watch(any(), &any::<Watch<$text>>()));
             spawn!(any::<Claims>().push_in(any(), any::<$text>(), any::<$text>(), any()));
             spawn!(any::<Claims<$text>>().push_in(any(), "key", any::<$text>(), any()));
             #[cfg(feature = "sqlx")]
             {
                 spawn!(leasehold_postgres::guard_sqlx(any(), &any::<Lease<$text>>()));
+                spawn!(leasehold_postgres::guard_watch_sqlx(any(), &any::<Watch<$text>>()));
                 spawn!(any::<Claims>().push_in_sqlx(any(), any::<$text>(), any::<$text>(), any()));
             }
         };

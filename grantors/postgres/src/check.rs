@@ -26,7 +26,7 @@ pub struct Guard<'a, K: Key> {
 }
 
 impl<'a, K: Key> Guard<'a, K> {
-    /// Overrides the schema. Default: that of the lease's connection.
+    /// Overrides the schema. Default: that of the lease's connection, or `leasehold` for a [`Watch`].
     ///
     /// # Panics
     ///
@@ -59,14 +59,14 @@ impl<K: Key> Check<K> {
 
     /// `plain_key` returns the key of a lease that belongs to no pattern.
     pub(crate) fn with_key(lease: &Lease<K>, plain_key: impl FnOnce() -> String) -> Self {
-        Self {
-            lease: lease.watch(),
-            key: lease.stored_key().unwrap_or_else(plain_key),
-            claim: None,
-            schema: lease.store_name().unwrap_or(DEFAULT).into(),
-            function: "guard",
-            on_success: |_| (),
-        }
+        let key = lease.stored_key().unwrap_or_else(plain_key);
+        Self::of_row(lease.watch(), key, lease.store_name())
+    }
+
+    /// Returns the check of the lease that `schema`, or else the default one, stores under `key`.
+    pub(crate) fn of_row(lease: Watch<K>, key: String, schema: Option<&str>) -> Self {
+        let schema = schema.unwrap_or(DEFAULT).into();
+        Self { lease, key, claim: None, schema, function: "guard", on_success: |_| () }
     }
 
     /// Checks the lease locally, and returns the statement and its parameters.

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::fmt;
 
 use leasehold::leadership::Leadership;
-use leasehold::{Key, Lease};
+use leasehold::{Key, Lease, Watch};
 use tokio_postgres::Transaction;
 
 #[cfg(any(doc, feature = "sqlx"))]
@@ -84,6 +84,60 @@ pub async fn guard_sqlx<K: Key + fmt::Display>(
     check_of(lease).run_sqlx(transaction).await
 }
 
+/// Does what [`guard`] does, for code that has only a [`Watch`] of the lease, such as a step of an actor.
+///
+/// A watch knows only its key and its token. So name any schema other than `leasehold` with [`Guard::schema`], and use
+/// [`guard`] for a lease that has a [stored key](Lease::stored_key), such as a shard or a permit. Otherwise the check fails.
+///
+/// # Errors
+///
+/// [`GuardError`]. Roll the transaction back then.
+///
+/// # Cancel safety
+///
+/// See [`Guard`](Guard#cancel-safety).
+///
+/// # Example
+///
+/// ```no_run
+/// use leasehold::Watch;
+/// use leasehold_postgres::{guard_watch, tokio_postgres::Client};
+///
+/// async fn save(client: &mut Client, watch: &Watch, balance: i64) -> Result<(), Box<dyn std::error::Error>> {
+///     let transaction = client.transaction().await?;
+///     guard_watch(&transaction, watch).await?;
+///     transaction.execute("UPDATE wallets SET balance = $2 WHERE name = $1", &[watch.key(), &balance]).await?;
+///     Ok(transaction.commit().await?)
+/// }
+/// ```
+pub fn guard_watch<'a, K: Key + fmt::Display>(
+    transaction: &'a Transaction<'a>,
+    watch: &'a Watch<K>,
+) -> Guard<'a, K> {
+    Guard { transaction, check: check_of_watch(watch) }
+}
+
+/// Does what [`guard_watch`] does, in an sqlx transaction. For a schema other than `leasehold`, run the SQL that [`guard`] names.
+///
+/// # Errors
+///
+/// [`GuardError`]. Roll the transaction back then.
+///
+/// # Cancel safety
+///
+/// See [`Guard`](Guard#cancel-safety).
+///
+/// # Example
+///
+/// See [`guard_sqlx`].
+#[cfg(feature = "sqlx")]
+pub async fn guard_watch_sqlx<K: Key + fmt::Display>(
+    transaction: &mut sqlx::PgTransaction<'_>,
+    watch: &Watch<K>,
+) -> Result<(), GuardError> {
+    check_of_watch(watch).run_sqlx(transaction).await
+}
+
 /// Does what [`guard`] does, for the leader of an election opened with [`Election::on`](leasehold::leadership::Election::on).
 ///
 /// # Errors
@@ -125,8 +179,16 @@ pub async fn guard_leader_sqlx<V: Send + Sync + 'static>(
     Check::<()>::with_key(leadership, String::new).run_sqlx(transaction).await
 }
 
-/// Returns the check of a lease, which may be that of a claim.
 fn check_of<K: Key + fmt::Display>(lease: &Lease<K>) -> Check<K> {
-    let item = (lease.key() as &dyn Any).downcast_ref::<Item>();
-    Check { claim: item.map(Item::claim_id), ..Check::new(lease) }
+    Check { claim: claim_of(lease.key()), ..Check::new(lease) }
+}
+
+fn check_of_watch<K: Key + fmt::Display>(watch: &Watch<K>) -> Check<K> {
+    let check = Check::of_row(watch.clone(), watch.key().to_string(), None);
+    Check { claim: claim_of(watch.key()), ..check }
+}
+
+/// Returns the id of the claim, if the key is that of a job.
+fn claim_of(key: &dyn Any) -> Option<u128> {
+    key.downcast_ref().map(Item::claim_id)
 }

@@ -25,9 +25,9 @@ pub use check::{Guard, GuardError};
 pub use connect::{Connect, connect};
 pub use connection::Connection;
 pub use error::ConnectError;
-pub use guard::{guard, guard_leader};
+pub use guard::{guard, guard_leader, guard_watch};
 #[cfg(feature = "sqlx")]
-pub use guard::{guard_leader_sqlx, guard_sqlx};
+pub use guard::{guard_leader_sqlx, guard_sqlx, guard_watch_sqlx};
 pub use migration::sql;
 #[doc(no_inline)]
 pub use tokio_postgres;

@@ -112,6 +112,7 @@ async fn sqlx_calls_leave_no_prepared_statement_in_a_pooled_session() {
         let mut client = sqlx::PgConnection::connect_with(&options).await.unwrap();
         let mut transaction = client.begin().await.unwrap();
         leasehold_postgres::guard_sqlx(&mut transaction, &lease).await.unwrap();
+        leasehold_postgres::guard_watch_sqlx(&mut transaction, &lease.watch()).await.unwrap();
         jobs.push_in_sqlx(&mut transaction, key, "", PushOptions::new()).await.unwrap();
         transaction.commit().await.unwrap();
     }
