@@ -28,6 +28,8 @@ impl Database {
                 let (client, connection) = tokio_postgres::connect(&self.url, NoTls).await?;
                 tokio::spawn(connection);
                 client.batch_execute(&format!("SET search_path = {}", self.schema)).await?;
+                // Well below the term. Otherwise a query on a locked row keeps the connection, even once it is cancelled.
+                client.batch_execute("SET statement_timeout = '5s'").await?;
                 client
             }
         };

@@ -12,7 +12,9 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
-use crate::support::Server;
+use tokio::time::timeout;
+
+use crate::support::{BLOCKED, DEADLINE, Server, client, server, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cluster_recovers_without_a_stale_write() {
@@ -28,4 +30,21 @@ async fn the_cluster_recovers_without_a_stale_write() {
         server.control("start");
     };
     drill::run(&server.url(), promise, node, Some(&restart)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_cancelled_query_does_not_keep_the_connection() {
+    let url = server().database("cluster_cancelled", "").await;
+    let (locker, admin) = (client(&url).await, client(&url).await);
+    locker.batch_execute(database::TABLE).await.unwrap();
+    locker.batch_execute("BEGIN; LOCK writes").await.unwrap();
+
+    let database = database::Database::new(&url, "public");
+    let connection = database.client().await.unwrap();
+    tokio::select! {
+        _ = connection.batch_execute("SELECT FROM writes") => {}
+        () = until(&admin, BLOCKED) => {}
+    }
+    drop(connection);
+    timeout(DEADLINE, database.client()).await.expect("the query has ended").map(drop).unwrap();
 }

@@ -26,6 +26,9 @@ pub(crate) const LONG: Duration = Duration::from_secs(1_000);
 pub(crate) const AMPLE: Duration = Duration::from_secs(60);
 /// How long a test waits for something that must happen.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(90);
+/// Selects the application names of this database's sessions that wait for a lock.
+pub(crate) const BLOCKED: &str = "SELECT application_name FROM pg_stat_activity
+    WHERE datname = current_database() AND wait_event_type = 'Lock'";
 
 /// Commits are asynchronous unless a transaction asks otherwise, so a crash loses them. The machine does not crash, so
 /// `fsync` is not needed.
