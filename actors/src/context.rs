@@ -1,0 +1,183 @@
+//! What a step can do with its instance and its lease.
+
+use std::fmt;
+use std::future::pending;
+use std::time::Duration;
+
+use leasehold::{Lease, Lost, Token, Watch};
+use parking_lot::Mutex;
+use tokio::time::error::Elapsed;
+use tokio::time::{Instant, timeout_at};
+
+use crate::actor::Actor;
+use crate::actors::Actors;
+use crate::time::after;
+
+/// An instance's key, lease and timer. Every step receives it.
+// All methods take `&self`, so that `cx.wait(limit, cx.shared().load(cx.key()))` compiles.
+pub struct Context<A: Actor> {
+    actors: Actors<A>,
+    /// Lends the key and the token without the lock.
+    watch: Watch<A::Key>,
+    state: Mutex<State<A>>,
+}
+
+struct State<A: Actor> {
+    lease: Lease<A::Key>,
+    /// The deadlines of the pending calls of `wait`.
+    waits: Vec<Instant>,
+    plan: Plan,
+}
+
+/// What the steps of an instance have asked for.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Plan {
+    pub(crate) timer: Option<Instant>,
+    pub(crate) wants_stop: bool,
+}
+
+impl<A: Actor> Context<A> {
+    pub(crate) fn new(actors: Actors<A>, lease: Lease<A::Key>) -> Self {
+        let watch = lease.watch();
+        let state = State { lease, waits: Vec::new(), plan: Plan::default() };
+        Self { actors, watch, state: Mutex::new(state) }
+    }
+
+    /// Returns the actor's key.
+    pub fn key(&self) -> &A::Key {
+        self.watch.key()
+    }
+
+    /// Returns the fencing token, which is larger than that of every earlier instance of the key.
+    ///
+    /// Pass it with the load and with each write, as a step can outlive its lease in a pause.
+    pub fn token(&self) -> Token {
+        self.watch.token()
+    }
+
+    /// Returns what all actors of the set share.
+    pub fn shared(&self) -> &A::Shared {
+        self.actors.shared()
+    }
+
+    /// Returns the set, for messages to other actors of this type. Await a call in [`wait`](Self::wait).
+    pub fn actors(&self) -> &Actors<A> {
+        &self.actors
+    }
+
+    /// Returns a handle to the lease. Give subscribers a clone: it ends with the instance, even if that blocks its thread.
+    pub fn watch(&self) -> &Watch<A::Key> {
+        &self.watch
+    }
+
+    /// Awaits `event` for up to `limit`, outside the term. The step then has a whole term again.
+    ///
+    /// Use it for a pooled connection, another actor, or any slow call. A pause of the process that outlasts the limit
+    /// by a term ends the instance.
+    ///
+    /// # Errors
+    ///
+    /// [`Elapsed`] after the limit. If the lease is lost, this never returns, and the step is cancelled.
+    ///
+    /// # Cancel safety
+    ///
+    /// This is cancel safe if `event` is.
+    pub async fn wait<F: IntoFuture>(
+        &self,
+        limit: Duration,
+        event: F,
+    ) -> Result<F::Output, Elapsed> {
+        let extension = Extension::new(self, after(limit));
+        if self.watch.check().is_ok() {
+            let result = timeout_at(extension.deadline, event).await;
+            drop(extension);
+            if self.watch.check().is_ok() {
+                return result;
+            }
+        }
+        // The lease is lost, so the step must not continue. The supervisor cancels it.
+        pending().await
+    }
+
+    /// Gives the step a whole term again, and returns the fencing token. Call it between the parts of a long step.
+    ///
+    /// # Errors
+    ///
+    /// [`Lost`] if the lease has ended. Return it with `?`.
+    pub fn renew(&self) -> Result<Token, Lost> {
+        let mut state = self.state.lock();
+        let Some(last_deadline) = state.waits.iter().max() else {
+            return state.lease.renew();
+        };
+        // Add a term, so that a late poll can still report the timeout.
+        let left = last_deadline.duration_since(Instant::now());
+        state.lease.renew_for(left + self.actors.set.settings.term)
+    }
+
+    /// Schedules one run of [`Actor::on_timer`] after `delay`. This replaces any earlier setting, as a watchdog needs.
+    ///
+    /// While the timer is set, the idle timeout does not apply. An eviction prefers actors without a timer.
+    pub fn set_timer(&self, delay: Duration) {
+        self.state.lock().plan.timer = Some(after(delay));
+    }
+
+    /// Sets the timer like [`set_timer`](Self::set_timer), but never postpones it. So steady changes cannot put off a
+    /// flush.
+    pub fn set_timer_if_sooner(&self, delay: Duration) {
+        let due = after(delay);
+        let mut state = self.state.lock();
+        if state.plan.timer.is_none_or(|set| due < set) {
+            state.plan.timer = Some(due);
+        }
+    }
+
+    /// Unsets the timer.
+    pub fn cancel_timer(&self) {
+        self.state.lock().plan.timer = None;
+    }
+
+    /// Stops the instance after this step, or in `start` after its first message. Unread messages go to a successor.
+    pub fn stop(&self) {
+        self.state.lock().plan.wants_stop = true;
+    }
+
+    /// Ends a step: checks the lease, and keeps it until the next step.
+    pub(crate) fn rest(&self) -> Result<Plan, Lost> {
+        let mut state = self.state.lock();
+        // A wait that was leaked must not extend later steps.
+        state.waits.clear();
+        state.lease.renew_for(self.actors.set.settings.rest_limit())?;
+        Ok(state.plan)
+    }
+}
+
+impl<A: Actor> fmt::Debug for Context<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Context").field("key", self.key()).field("token", &self.token()).finish()
+    }
+}
+
+/// Extends the lease during one `wait`. That checks for a lost lease itself, so the renewals here ignore it.
+struct Extension<'a, A: Actor> {
+    cx: &'a Context<A>,
+    deadline: Instant,
+}
+
+impl<'a, A: Actor> Extension<'a, A> {
+    fn new(cx: &'a Context<A>, deadline: Instant) -> Self {
+        cx.state.lock().waits.push(deadline);
+        _ = cx.renew();
+        Self { cx, deadline }
+    }
+}
+
+impl<A: Actor> Drop for Extension<'_, A> {
+    fn drop(&mut self) {
+        let mut state = self.cx.state.lock();
+        if let Some(own) = state.waits.iter().position(|deadline| *deadline == self.deadline) {
+            state.waits.swap_remove(own);
+        }
+        drop(state);
+        _ = self.cx.renew();
+    }
+}

@@ -1,0 +1,122 @@
+//! What all handles and tasks of a set share, and the protocols that they run on its mailboxes.
+//!
+//! | File | Is run by | Does |
+//! |---|---|---|
+//! | `post` | a sender | appends a letter; creates the mailbox, and evicts for it |
+//! | `task` | the task of a mailbox | starts the instance, and runs its steps |
+//! | `schedule` | that task | chooses the next step, or parks the instance |
+//! | `end` | that task, the supervisor or a shutdown | ends an instance, and starts a successor or removes the mailbox |
+//! | `supervisor` | one task per set | ends the instances that have lost their leases |
+//! | `shutdown` | its caller | drains the mailboxes within a grace period |
+
+mod end;
+mod post;
+mod schedule;
+mod shutdown;
+mod supervisor;
+mod task;
+
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
+
+use leasehold::{Holder, Leases};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+
+use self::task::Task;
+use crate::actor::Actor;
+use crate::capacity::Capacity;
+use crate::directory::Directory;
+use crate::failure::Failure;
+use crate::mailbox::{Mailbox, Nudge};
+use crate::settings::Settings;
+use crate::stats::{Counters, Stats};
+
+/// A failure, and the mailbox that has its key.
+type FailureOf<A> = (Arc<Mailbox<A>>, Failure<()>);
+
+pub(crate) struct Set<A: Actor> {
+    pub(crate) shared: A::Shared,
+    pub(crate) settings: Settings<A::Key>,
+    pub(crate) directory: Directory<A>,
+    pub(crate) counters: Arc<Counters>,
+    /// What the `metrics` crate was last told.
+    #[cfg(feature = "metrics")]
+    pub(crate) reported: Mutex<Option<Stats>>,
+    capacity: Capacity,
+    holder: Holder<A::Key>,
+    runtime: Handle,
+    supervisor: AbortHandle,
+    /// The number of mailboxes, including removed ones whose callers are still being told. It notifies only at zero.
+    mailbox_count: watch::Sender<usize>,
+    /// The set accepts no more letters.
+    is_closed: AtomicBool,
+    /// The count of lost messages when the shutdown began.
+    lost_before_shutdown: OnceLock<u64>,
+    /// The failures since the set was closed.
+    shutdown_failures: Mutex<Vec<FailureOf<A>>>,
+}
+
+impl<A: Actor> Set<A> {
+    /// Creates a set on the current runtime, and spawns its supervisor.
+    pub(crate) fn new(
+        shared: A::Shared,
+        settings: Settings<A::Key>,
+        leases: &Leases<A::Key>,
+        holder_name: Arc<str>,
+    ) -> Arc<Self> {
+        let runtime = Handle::current();
+        Arc::new_cyclic(|set| {
+            let supervisor = runtime.spawn(supervisor::run(set.clone(), leases.ends()));
+            Self {
+                shared,
+                directory: Directory::new(),
+                counters: Arc::default(),
+                #[cfg(feature = "metrics")]
+                reported: Mutex::default(),
+                capacity: Capacity::new(settings.max_actors),
+                holder: leases.holder(holder_name, settings.term),
+                settings,
+                runtime,
+                supervisor: supervisor.abort_handle(),
+                mailbox_count: watch::Sender::new(0),
+                is_closed: AtomicBool::new(false),
+                lost_before_shutdown: OnceLock::new(),
+                shutdown_failures: Mutex::default(),
+            }
+        })
+    }
+
+    pub(crate) fn stats(&self) -> Stats {
+        self.counters.snapshot(self.capacity.running())
+    }
+
+    /// Carries out what a transition of the mailbox has asked for. The caller holds no lock.
+    pub(crate) fn nudge(self: &Arc<Self>, mailbox: &Arc<Mailbox<A>>, nudge: Nudge) {
+        match nudge {
+            Nudge::None => {}
+            Nudge::Wake(waker) => waker.wake(),
+            Nudge::Spawn(epoch) => Task::spawn(self, mailbox, epoch),
+        }
+    }
+
+    fn close(&self) {
+        // Relaxed: a shutdown then locks each stripe and each mailbox, and the flag is read under one of these locks.
+        self.is_closed.store(true, Relaxed);
+    }
+
+    /// Returns whether the set is closed. The caller holds the lock of a stripe or of a mailbox.
+    fn is_closed(&self) -> bool {
+        // Relaxed: as in `close`.
+        self.is_closed.load(Relaxed)
+    }
+}
+
+impl<A: Actor> Drop for Set<A> {
+    fn drop(&mut self) {
+        self.supervisor.abort();
+    }
+}
