@@ -26,7 +26,7 @@ pub struct Guard<'a, K: Key> {
 }
 
 impl<'a, K: Key> Guard<'a, K> {
-    /// Overrides the schema. Default: that of the lease's connection, or `leasehold` for a [`Watch`].
+    /// Overrides the schema. Default: that of the lease's connection.
     ///
     /// # Panics
     ///

@@ -86,9 +86,6 @@ pub async fn guard_sqlx<K: Key + fmt::Display>(
 
 /// Does what [`guard`] does, for code that has only a [`Watch`] of the lease, such as a step of an actor.
 ///
-/// A watch knows only its key and its token. So name any schema other than `leasehold` with [`Guard::schema`], and use
-/// [`guard`] for a lease that has a [stored key](Lease::stored_key), such as a shard or a permit. Otherwise the check fails.
-///
 /// # Errors
 ///
 /// [`GuardError`]. Roll the transaction back then.
@@ -117,7 +114,7 @@ pub fn guard_watch<'a, K: Key + fmt::Display>(
     Guard { transaction, check: check_of_watch(watch) }
 }
 
-/// Does what [`guard_watch`] does, in an sqlx transaction. For a schema other than `leasehold`, run the SQL that [`guard`] names.
+/// Does what [`guard_watch`] does, in an sqlx transaction.
 ///
 /// # Errors
 ///
@@ -184,7 +181,8 @@ fn check_of<K: Key + fmt::Display>(lease: &Lease<K>) -> Check<K> {
 }
 
 fn check_of_watch<K: Key + fmt::Display>(watch: &Watch<K>) -> Check<K> {
-    let check = Check::of_row(watch.clone(), watch.key().to_string(), None);
+    let key = watch.__stored_key().unwrap_or_else(|| watch.key().to_string());
+    let check = Check::of_row(watch.clone(), key, watch.__store_name());
     Check { claim: claim_of(watch.key()), ..check }
 }
 

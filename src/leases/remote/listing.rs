@@ -5,6 +5,7 @@ use crate::grantor::{ListError, Listed};
 use crate::key::Key;
 use crate::leases::api::lease::Lease;
 use crate::leases::api::leases::Leases;
+use crate::leases::api::watch::Watch;
 use crate::leases::common::error::Unreachable;
 use crate::leases::common::reply::Reply;
 
@@ -69,5 +70,22 @@ impl<K: Key> Lease<K> {
     #[must_use]
     pub fn store_name(&self) -> Option<&str> {
         self.tenure().holder.leases.remote()?.store_name()
+    }
+}
+
+impl<K: Key> Watch<K> {
+    /// Not public API. Does what [`Lease::stored_key`] does, for the guard of `leasehold-postgres`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn __stored_key(&self) -> Option<String> {
+        let remote = self.tenure.holder.leases.remote()?;
+        remote.stored_key(self.key(), super::backend::stored_role(&self.tenure))
+    }
+
+    /// Not public API. Does what [`Lease::store_name`] does, for the same guard.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn __store_name(&self) -> Option<&str> {
+        self.tenure.holder.leases.remote()?.store_name()
     }
 }

@@ -6,7 +6,7 @@ use leasehold::Leases;
 use leasehold::leadership::Election;
 use leasehold::registry::{FoundOrRegistered, Registry};
 use leasehold::shards::Shards;
-use leasehold_postgres::{GuardError, guard, guard_leader};
+use leasehold_postgres::{GuardError, guard, guard_leader, guard_watch};
 use tokio::time::timeout;
 
 use crate::pooler::Pooler;
@@ -231,13 +231,16 @@ async fn holders_leaders_shard_owners_and_workers_guard_in_their_own_schema() {
 
     let mut client = server().client().await;
     for is_valid in [true, false] {
-        for kind in 0..4 {
+        for kind in 0..7 {
             let transaction = client.transaction().await.unwrap();
             let guarded = match kind {
                 0 => guard(&transaction, &lease).await,
                 1 => guard_leader(&transaction, &lead).await,
                 2 => guard(&transaction, &shard).await,
-                _ => guard(&transaction, &job).await,
+                3 => guard(&transaction, &job).await,
+                4 => guard_watch(&transaction, &lease.watch()).await,
+                5 => guard_watch(&transaction, &shard.watch()).await,
+                _ => guard_watch(&transaction, &job.watch()).await,
             };
             assert!(
                 matches!(

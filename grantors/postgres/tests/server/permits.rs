@@ -61,6 +61,7 @@ async fn a_writer_waits_for_guarded_readers_and_holds_back_new_ones() {
     let (mut client, observer) = (server().client().await, server().client().await);
     let transaction = client.transaction().await.unwrap();
     guard(&transaction, first.as_lease()).await.unwrap();
+    leasehold_postgres::guard_watch(&transaction, &first.as_lease().watch()).await.unwrap();
     let slot = first.as_lease().stored_key().unwrap();
     drop((first, second));
     until(&observer, &format!("SELECT FROM leasehold.lease WHERE key = '{slot}' AND id IS NULL"))
