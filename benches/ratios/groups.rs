@@ -14,8 +14,8 @@ use crate::measure::Pace;
 use crate::report::Report;
 use crate::{
     actors, bursts, busy, calls, cells, claims, convoy, growth, handover, held, lapse, lasting,
-    million, observed, one_off, permits, pool, registry, requests, runner, session_values, tail,
-    transfers, turnover, values,
+    million, observed, on_demand, one_off, permits, pool, registry, requests, runner,
+    session_values, tail, transfers, turnover, values,
 };
 
 /// Tells a child process the file of its group. It has the arguments of its parent.
@@ -40,6 +40,9 @@ pub(crate) const GROUPS: &[Group] = &[
     Group::plain("calls.rs", calls::calls).with_table(),
     Group::plain("lasting.rs", lasting::lasting),
     Group::plain("actors.rs", actors::actors),
+    Group::plain("on_demand/calls.rs", on_demand::calls::calls),
+    Group::plain("on_demand/scaling.rs", on_demand::scaling::scaling),
+    Group::plain("on_demand/idle.rs", on_demand::idle::million),
     Group::plain("held.rs", held::held).with_table_in("_t1/"),
     Group::plain("tail.rs", tail::tail).with_table(),
     Group::on_traces("keyed/replay.rs", replay::scenarios),

@@ -24,6 +24,7 @@ mod measure;
 mod memory;
 mod million;
 mod observed;
+mod on_demand;
 mod one_off;
 mod permits;
 mod pool;

@@ -18,8 +18,8 @@ use crate::measure::Pace;
 use crate::memory::peak_kib;
 use crate::report::Report;
 
-const COUNT: u64 = 1_000_000;
-const TTL: Duration = Duration::from_secs(1);
+pub(crate) const COUNT: u64 = 1_000_000;
+pub(crate) const TTL: Duration = Duration::from_secs(1);
 
 pub(crate) fn idle_leases(report: &Report, pace: Pace) {
     let holder = || Leases::<u64>::default().holder("node", TTL);
@@ -49,13 +49,13 @@ pub(crate) fn idle_leases(report: &Report, pace: Pace) {
     }
 }
 
-struct Costs {
+pub(crate) struct Costs {
     wall: Duration,
     cpu: Duration,
 }
 
 impl Costs {
-    fn report(self, report: &Report, name: &str, kept: usize) {
+    pub(crate) fn report(self, report: &Report, name: &str, kept: usize) {
         let seconds = self.wall.as_secs_f64();
         let percent = 100.0 * self.cpu.div_duration_f64(self.wall);
         let lost = COUNT - kept as u64;
@@ -63,7 +63,8 @@ impl Costs {
     }
 }
 
-async fn idle(pace: Pace) -> Costs {
+/// Sleeps for several TTLs, and returns what the process has used meanwhile.
+pub(crate) async fn idle(pace: Pace) -> Costs {
     // Until the first deadlines have passed, background work belongs to the grants.
     sleep(2 * TTL).await;
     let start = Instant::now();

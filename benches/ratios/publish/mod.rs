@@ -9,6 +9,7 @@ pub(crate) mod chart;
 mod conclusion;
 pub(crate) mod losses;
 mod median;
+mod on_demand;
 mod passages;
 pub(crate) mod results;
 mod setups;

@@ -55,6 +55,14 @@ pub(super) const OVERVIEW: Passage = Passage {
             &[FastestPeer(&["registry_get_u64_t1/dashmap"])],
         ),
         line(
+            "| `leasehold-actors`: call one of 1,000, against actor frameworks | {} |",
+            &[FastestPeer(&[
+                "on_demand_1000_t1/kameo",
+                "on_demand_1000_t1/ractor",
+                "on_demand_1000_t1/actix",
+            ])],
+        ),
+        line(
             "| `Pool`: an empty closure, eight threads, 64 callers | {} |",
             &[FastestPeer(&[
                 "pool_tasks64_0us/spawn_blocking",
@@ -115,6 +123,16 @@ pub(super) const SLOWER: Passage = Passage {
             "- **[Heartbeats of `Leases`][results: renewals expiries and actors].** They touch more memory than a locked map's, \
              and take {} its time on one thread.",
             &[RatioRange("beats_*")],
+        ),
+        line(
+            "- **[Actors][results: actors on demand].** No peer has a lease. With 30,000 actors on one thread, a call loses to {}.",
+            &[LossesAmong(&[
+                ("kameo", "on_demand_30000_t1/kameo"),
+                ("ractor", "on_demand_30000_t1/ractor"),
+                ("actix", "on_demand_30000_t1/actix"),
+                ("channels with an idle timeout", "on_demand_30000_t1/senders"),
+                ("bare channels", "on_demand_30000_t1/bare"),
+            ])],
         ),
     ],
 };
@@ -208,6 +226,11 @@ pub(super) const SUMMARY: Passage = Passage {
                     ("two-key requests", "transfers_free_leases/dashmap"),
                 ]),
             ],
+        ),
+        line("", &[]),
+        line(
+            "A call in `leasehold-actors` takes {} kameo's time and {} actix's (1,000 actors, one thread).",
+            &[Multiple(Of("on_demand_1000_t1/kameo")), Multiple(Of("on_demand_1000_t1/actix"))],
         ),
         line("", &[]),
         line(

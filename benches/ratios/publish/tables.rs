@@ -1,7 +1,7 @@
 //! The published tables: the label of each result, and the cell and the field that it comes from.
 
 use super::results::Field;
-use super::{Column, Table, bursts};
+use super::{Column, Table, bursts, on_demand};
 
 pub(super) const ALL: &[Table] = &[
     TABLE_OPERATIONS,
@@ -12,6 +12,9 @@ pub(super) const ALL: &[Table] = &[
     RENEWALS,
     MILLION,
     PROBES,
+    on_demand::OURS,
+    on_demand::PEERS,
+    on_demand::SCALING,
     HELD,
     TAIL,
     FREE,
@@ -77,7 +80,7 @@ const RENEWALS: Table = Table {
 
 const MILLION: Table = Table {
     name: "million",
-    heading: "A million idle leases, TTL 1 s",
+    heading: "A million idle leases, TTL 1 s, one thread",
     columns: &[
         column("CPU time", &[], Field::CpuPercent),
         column("Healthy leases lost", &[], Field::Lost),
@@ -85,6 +88,7 @@ const MILLION: Table = Table {
     rows: &[
         ("Actors in `renew_until`", "million_actors"),
         ("Leases under `renew_for`", "million_renew_for"),
+        ("`leasehold-actors`", "on_demand_million"),
     ],
     saved_only: &["million_permits"],
 };
@@ -486,7 +490,7 @@ const FOOTPRINT: Table = Table {
     columns: &[column("Result", &[], Field::Amount)],
     rows: &[
         ("Growth of a `Leases` over millions of one-off keys, KiB", "keyed_heap_after_one_offs"),
-        ("Peak of a process with a million idle actors, MiB", "million_actors/peak"),
+        ("Peak of a process with a million actors in `renew_until`, MiB", "million_actors/peak"),
         ("A new `LeasedMap`, KiB", "map_heap_new"),
         ("One that is empty again after 10,000 entries, KiB", "map_heap_emptied"),
     ],
