@@ -151,6 +151,7 @@ const OPERATIONS: &[(&str, Run)] = &[
     ("map_transfer", map_transfer),
     ("permit_acquire_drop", permit_acquire_drop),
     ("registry_get", registry_get),
+    ("registry_register_drop", registry_register_drop),
     ("claim_finish", claim_finish),
     ("runner_backlog", runner_backlog),
     ("runner_trickle", runner_trickle),
@@ -840,6 +841,19 @@ fn registry_get(times: u64) {
     });
 }
 
+/// Registers a new key and drops it again, beside many entries.
+fn registry_register_drop(times: u64) {
+    let registry = Registry::<u64, u64>::default();
+    let node = registry.provider("node", TERM);
+    let register = |key| node.register(key, 0).wait().expect("the key is free");
+    let _registrations = Vec::from_iter((0..times).map(register));
+    let mut key = times;
+    counted(times, || {
+        drop(register(key));
+        key += 1;
+    });
+}
+
 /// A worker claims the next item and finishes it. The items are there already, and their keys are new.
 fn claim_finish(times: u64) {
     let jobs = Claims::<u64, u64>::default();
@@ -954,6 +968,7 @@ fn compare(compiler: &str, counts: &[(&str, u64)]) -> io::Result<bool> {
 fn median_count(name: &str) -> io::Result<u64> {
     let is_seeded = matches!(name, "claim_finish" | "lease_heartbeat" | "map_update")
         || matches!(name, "lease_expiry" | "grant_release_one_off_str" | "refusal_full")
+        || name.starts_with("registry_")
         || name.starts_with("runner_")
         || name.starts_with("session_");
     let runs = match name {

@@ -481,3 +481,53 @@ fn finding_a_valid_entry_allocates_nothing() {
     });
     assert_eq!(allocations, 0);
 }
+
+#[test]
+fn a_registration_allocates_only_its_entry_and_what_follows_its_lease() {
+    let registry = Registry::<u64, u64>::from(World::new().leases);
+    let node = registry.provider("node", TERM);
+    // The entry, the waker that removes it, and the lease's room for wakers.
+    assert_eq!(allocations_in(100, || drop(node.register(1, 10).wait().unwrap())), 300);
+}
+
+#[test]
+fn a_new_value_allocates_only_its_entry_although_a_watcher_waits() {
+    let registry = Registry::<u64, u64>::from(World::new().leases);
+    let owned = registry.provider("node", TERM).register(1, 10).wait().unwrap();
+    let mut changes = registry.watch();
+    assert!(changes.try_recv().is_some());
+    let mut cx = Context::from_waker(Waker::noop());
+    let allocations = allocations_in(100, || {
+        let mut next = std::pin::pin!(changes.recv_async());
+        assert!(next.as_mut().poll(&mut cx).is_pending());
+        owned.set(20).unwrap();
+        assert!(next.poll(&mut cx).is_ready());
+    });
+    assert_eq!(allocations, 100);
+}
+
+#[test]
+fn waking_two_watchers_of_a_lease_needs_no_allocation() {
+    let world = World::new();
+    let ann = world.holder("ann");
+    let release = || {
+        let lease = ann.acquire(1).wait().unwrap();
+        let mut watchers = [(); 2].map(|()| Task::waiting(lease.ended()));
+        let allocations = allocations_in_one(true, || drop(lease));
+        assert!(watchers.iter_mut().all(|watcher| watcher.run().is_some()));
+        allocations
+    };
+    // The first release gives the thread its counters.
+    release();
+    assert_eq!(release(), 0);
+}
+
+#[test]
+fn asking_for_an_owner_allocates_only_the_reply() {
+    for tier in support::TIERS {
+        let world = World::<u64>::of(tier);
+        let _held = world.acquire("ann", 1);
+        let ask = || assert_eq!(world.leases.owner(1).wait().unwrap().as_deref(), Some("ann"));
+        assert_eq!(allocations_in(100, ask), 100, "{tier:?}");
+    }
+}

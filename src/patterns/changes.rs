@@ -31,19 +31,47 @@ const SMALLEST_BUFFER: usize = 1024;
 /// What is to be done when the lock is free, as it runs code of the user's.
 #[must_use = "it is to be run when the lock is free"]
 pub(super) struct Later<T> {
-    pub(super) wakers: Vec<Waker>,
-    pub(super) dropped: Vec<T>,
+    pub(super) wakers: Batch<Waker>,
+    dropped: Batch<T>,
 }
 
 impl<T> Later<T> {
     pub(super) fn new() -> Self {
-        Self { wakers: Vec::new(), dropped: Vec::new() }
+        Self { wakers: Batch::new(), dropped: Batch::new() }
     }
 
     /// Wakes, and then drops: a value that panics when it is dropped keeps no watcher waiting.
     pub(super) fn run(self) {
-        wake_all(self.wakers);
+        wake_all(self.wakers.first);
+        wake_all(self.wakers.rest);
         drop(self.dropped);
+    }
+}
+
+/// A list whose first item needs no allocation. Most calls make one change, and wake at most one watcher.
+pub(super) struct Batch<T> {
+    first: Option<T>,
+    rest: Vec<T>,
+}
+
+impl<T> Batch<T> {
+    fn new() -> Self {
+        Self { first: None, rest: Vec::new() }
+    }
+
+    fn push(&mut self, item: T) {
+        match self.first {
+            None => self.first = Some(item),
+            Some(_) => self.rest.push(item),
+        }
+    }
+}
+
+impl<T> Extend<T> for Batch<T> {
+    fn extend<I: IntoIterator<Item = T>>(&mut self, items: I) {
+        for item in items {
+            self.push(item);
+        }
     }
 }
 

@@ -79,6 +79,33 @@ fn a_future_of_the_end_leaves_no_waker_behind() {
     assert_eq!((two.cancel(), three.cancel()), (0, 0));
 }
 
+/// The first two watchers have a cell each, and the others share a list.
+#[test]
+fn a_waker_that_panics_keeps_no_other_watcher_of_its_lease_waiting() {
+    struct Faulty;
+    impl Wake for Faulty {
+        fn wake(self: Arc<Self>) {
+            panic!("the waker fails");
+        }
+    }
+    for faulty in 0..4 {
+        let world = World::new();
+        let lease = world.acquire("ann", 1);
+        let mut watchers = [(); 4].map(|()| Task::new(lease.ended()));
+        for (number, watcher) in watchers.iter_mut().enumerate() {
+            if number == faulty {
+                assert!(watcher.poll_with(&Waker::from(Arc::new(Faulty))).is_none());
+            } else {
+                assert!(watcher.poll().is_none());
+            }
+        }
+        drop(lease);
+        for (number, watcher) in watchers.iter().enumerate() {
+            assert_eq!(watcher.is_woken(), number != faulty, "watcher {number}");
+        }
+    }
+}
+
 #[test]
 fn a_revocation_with_a_grace_is_counted_once() {
     let world = World::new();

@@ -338,28 +338,34 @@ impl<K: Key, V: Send + Sync + 'static> RegistryDirectory<K, V> {
 
     /// Registers the directory with the lease of an entry, to remove the entry when the lease ends.
     fn follow(self: &Arc<Self>, id: EntryId, entry: &Entry<K, V>) {
-        let waker = weak_waker(Arc::downgrade(self), move |directory| {
+        let on_end = move |directory: &Arc<Self>| {
             if let Some(entry) = directory.store.entry(id) {
                 directory.follow(id, &entry);
             }
-        });
-        if let Some(cause) = entry.lease().wake_when_over(&waker) {
+        };
+        // A lease that has ended needs no waker, which would allocate.
+        let watch = || entry.lease().wake_when_over(&weak_waker(Arc::downgrade(self), on_end));
+        if let Some(cause) = entry.lease().cause().or_else(watch) {
             self.end(id, cause, entry.term());
         }
     }
 
     /// Removes an entry whose lease has ended, or marks it as overdue.
     fn end(self: &Arc<Self>, id: EntryId, cause: Cause, term: Duration) {
-        let (now, mut later) = (self.leases.time(), Later::new());
+        // Only a lost entry can become overdue, so only that needs the time.
+        let is_lost = matches!(cause, Cause::Expired | Cause::Unreachable);
+        let lost_at = is_lost.then(|| self.leases.time());
+        let mut later = Later::new();
         let mut state = self.state.lock();
         if state.overdue.contains(id) {
             return;
         }
-        let may_stay = matches!(cause, Cause::Expired | Cause::Unreachable) && !state.is_closed;
-        let entry = if may_stay { self.store.entry(id) } else { None };
-        let overdue = entry.filter(|_| state.overdue.add(id, now, term));
+        let overdue = lost_at.filter(|_| !state.is_closed).and_then(|now| {
+            let entry = self.store.entry(id)?;
+            state.overdue.add(id, now, term).then_some((entry, now))
+        });
         let is_overdue = overdue.is_some();
-        if let Some(entry) = overdue {
+        if let Some((entry, now)) = overdue {
             if cause == Cause::Unreachable {
                 // An outage says nothing about the owner, however few entries it affects.
                 state.overdue.keep(id, now);

@@ -236,19 +236,26 @@ impl<K: Key> Tenure<K> {
     #[cold]
     pub(crate) fn wake_watchers(&self) {
         let state = self.state();
-        let mut wakers = Vec::new();
+        // Take all wakers before any runs, as it may register again.
+        let mut first = None;
+        let mut second = None;
+        let mut locked = Vec::new();
         if state.has_any_cell() {
             let extras = self.extras();
             // Relaxed: as in `keep_in_cell`.
             let older = usize::from(extras.is_reversed.load(Ordering::Relaxed));
-            wakers.extend(extras.cells[older].take());
-            wakers.extend(extras.cells[1 - older].take());
+            first = extras.cells[older].take();
+            second = extras.cells[1 - older].take();
         }
         if state.has_locked() {
-            wakers.append(&mut self.extras().lock().wakers.take());
+            locked = self.extras().lock().wakers.take();
         }
-        wakers.extend(self.relay_in(state).map(|relay| Waker::from(Arc::clone(&relay))));
-        wake_all(wakers);
+        let relay = self.relay_in(state).map(|relay| Waker::from(Arc::clone(&relay)));
+        // None of these calls unwinds, so a waker that panics keeps no other waiting.
+        wake_all(first);
+        wake_all(second);
+        wake_all(locked);
+        wake_all(relay);
     }
 
     /// Cancels the timers of a lease that has ended, and wakes its futures.
