@@ -1,5 +1,7 @@
 //! The memory of tables and subscriptions is freed as soon as they are dropped. These tests have a process of their own
 //! and run one after another, because they measure the memory of the whole process.
+//!
+//! The allocator does not see the chunks that a large table maps itself. `process::mapped_chunks` checks those.
 #![cfg(not(leasehold_loom))]
 
 extern crate support;
@@ -64,7 +66,7 @@ fn a_table_with_one_replaced_page_is_freed_when_it_is_dropped() {
     let _alone = alone();
     assert_freed(|| {
         let clock = ManualClock::new();
-        let table: Table = build(&clock, |setup| setup.capacity(100_000));
+        let table: Table = build(&clock, |setup| setup.capacity(100_000).huge_pages(false));
         drop(table.try_acquire(&1, holder(1), SEC).unwrap());
         clock.advance(60 * SEC);
         assert_eq!(table.sweep(usize::MAX).unwrap().replaced, 1);

@@ -16,14 +16,16 @@ pub(crate) struct CountingHeap {
 }
 
 impl CountingHeap {
-    /// Runs the action, and returns the bytes that it took from the heap and has not freed.
+    /// Runs the action, and returns the bytes that it took from the heap and has not freed. They include the chunks that
+    /// large tables map themselves.
     pub(crate) fn taken_by<R>(&self, action: impl FnOnce() -> R) -> (R, i64) {
+        let mapped_before = mapped_by_tables();
         // Relaxed, all: the counter is a statistic, and publishes nothing.
         self.bytes.store(0, Ordering::Relaxed);
         self.counting.store(true, Ordering::Relaxed);
         let result = action();
         self.counting.store(false, Ordering::Relaxed);
-        (result, self.bytes.load(Ordering::Relaxed))
+        (result, self.bytes.load(Ordering::Relaxed) + mapped_by_tables() - mapped_before)
     }
 
     fn count(&self, taken: usize, given_back: usize) {
@@ -60,6 +62,25 @@ unsafe impl GlobalAlloc for CountingHeap {
         // SAFETY: the caller fulfils the same contract.
         unsafe { System.dealloc(ptr, layout) }
     }
+}
+
+/// Returns the size of the mappings that ask for huge pages. With the allocator's default settings, only tables do.
+///
+/// A kernel without transparent huge pages marks none, so there the chunks beyond a table's first 8 MiB are missed.
+fn mapped_by_tables() -> i64 {
+    // Other systems than Linux have no such file, and their tables map nothing.
+    let smaps = fs::read_to_string("/proc/self/smaps").unwrap_or_default();
+    let mut size_kib = 0;
+    let mut total_kib = 0;
+    for line in smaps.lines() {
+        let mut words = line.split_whitespace();
+        match words.next() {
+            Some("Size:") => size_kib = words.next().unwrap().parse().unwrap(),
+            Some("VmFlags:") if words.any(|flag| flag == "hg") => total_kib += size_kib,
+            _ => {}
+        }
+    }
+    total_kib * 1024
 }
 
 /// Returns the peak resident memory of this process. Only Linux reports it.

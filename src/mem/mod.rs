@@ -1,5 +1,6 @@
-//! Memory: prefetching, padding, boxed slices, lazily zeroed pages, and giving memory back.
+//! Memory: prefetching, padding, boxed slices, lazily zeroed pages, mapped blocks, and giving memory back.
 
+pub(crate) mod block;
 pub(crate) mod boxed;
 pub(crate) mod os;
 pub(crate) mod prefetch;

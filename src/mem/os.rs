@@ -31,11 +31,11 @@
 //! | A purge can clear the tags of a live block. | `arch/arm64/memory-tagging-extension.rst` | leaves tagged addresses alone |
 //! | On hugetlbfs, 5.18 to 6.0 round the length of a purge up. | `madvise_dontneed_free_valid_vma` in `mm/madvise.c` | purges nothing that rejects `MADV_COLD`, unless all memory does |
 //! | Advice about huge pages splits a mapping, even beyond the allocation's life. A process may have 65,530. | `max_map_count` in `proc_sys_vm(5)` | advises only large allocations |
-//! | A huge page can fill the padding with which the allocator aligns a block. | `admin-guide/mm/transhuge.rst`, `max_ptes_none` | ends an aligned block with a guard |
 
+#[cfg(any(target_os = "linux", target_os = "android"))]
+pub(crate) mod mapping;
 pub(crate) mod simulated;
 
-use core::alloc::Layout;
 use core::ops::Range;
 use core::ptr::{self, NonNull};
 use std::io;
@@ -59,12 +59,6 @@ pub(crate) const HUGE_PAGE: usize = 2 << 20;
 /// Advice costs two mappings, and the neighbours' huge pages. With a lower limit, many holders deny those to most of the
 /// heap. With a higher one, the kernel refills more of a table's early chunks.
 const ADVISED_BYTES_MIN: usize = 512 << 10;
-
-/// The size of the guard: an unused OS page that ends each allocation that asks for huge pages, and forbids them.
-///
-/// glibc leaves about [`HUGE_PAGE`] unused between two such allocations. A huge page there would include the guard, so the
-/// kernel leaves that padding empty. Where OS pages are larger, the guard gets no advice.
-pub(crate) const GUARD_BYTES: usize = if IS_SUPPORTED && !IS_SIMULATED { 4 << 10 } else { 0 };
 
 /// What [`advise`] tells the OS about some memory.
 #[derive(Clone, Copy)]
@@ -124,23 +118,8 @@ fn lacks_cold() -> bool {
 
 /// Returns whether a huge page has no room for more than `len` items.
 #[inline]
-fn fills_huge_page(item_bytes: usize, len: usize) -> bool {
+pub(super) fn fills_huge_page(item_bytes: usize, len: usize) -> bool {
     (len + 1) * item_bytes > HUGE_PAGE
-}
-
-/// Returns the layout of `len` items. With `huge_pages`, it suits [`Items::ask_for_huge_pages`].
-#[inline]
-pub(crate) fn layout_of(item_bytes: usize, align: usize, len: usize, huge_pages: bool) -> Layout {
-    let bytes = item_bytes * len;
-    let layout = if huge_pages && fills_huge_page(item_bytes, len) {
-        let end = bytes.max(HUGE_PAGE);
-        // A build without guards rounds nothing.
-        let guard_start = end.checked_next_multiple_of(GUARD_BYTES).unwrap_or(end);
-        Layout::from_size_align(guard_start + GUARD_BYTES, align.max(HUGE_PAGE))
-    } else {
-        Layout::from_size_align(bytes, align)
-    };
-    layout.expect("the items are no larger than an allocation can be")
 }
 
 /// The items of one allocation, which have one size and lie one behind the other.
@@ -216,31 +195,12 @@ impl Items {
         }
     }
 
-    /// Asks for huge pages, if the items fill one, and forbids them in the guard. Nothing depends on whether the OS obeys.
-    ///
-    /// The allocation has the layout that [`layout_of`] returns for huge pages.
+    /// Asks for huge pages, if the items fill one. Nothing depends on whether the OS obeys.
     #[inline]
     pub(crate) fn ask_for_huge_pages(self) {
         if fills_huge_page(self.item_bytes, self.len) {
-            let unguarded = Self { spare_bytes: self.spare_bytes - GUARD_BYTES, ..self };
-            // SAFETY: none is a purge.
-            unsafe {
-                // The allocator's own writes may have made a huge page of the padding. Since Linux 6.12, a split frees its zeros.
-                self.advise(self.guard(), Advice::Cold);
-                self.advise(unguarded.os_pages(0..self.len, os_page()), Advice::HugePages);
-                self.advise(self.guard(), Advice::NoHugePages);
-            }
-        }
-    }
-
-    /// Allows huge pages in the guard of [`ask_for_huge_pages`](Self::ask_for_huge_pages), before the allocation is freed.
-    ///
-    /// No advice restores the default. This one lets the guard merge with a heap that asks for huge pages.
-    #[inline]
-    pub(crate) fn lift_guard(self) {
-        if fills_huge_page(self.item_bytes, self.len) {
             // SAFETY: it is no purge.
-            unsafe { self.advise(self.guard(), Advice::HugePages) };
+            unsafe { self.advise(self.os_pages(0..self.len, os_page()), Advice::HugePages) };
         }
     }
 
@@ -248,12 +208,6 @@ impl Items {
     #[inline]
     fn bytes(self) -> usize {
         self.len * self.item_bytes + self.spare_bytes
-    }
-
-    /// Returns the offsets of the guard, if it is an OS page.
-    #[inline]
-    fn guard(self) -> Range<usize> {
-        if os_page() == GUARD_BYTES { self.bytes() - GUARD_BYTES..self.bytes() } else { 0..0 }
     }
 
     /// Returns whether the OS has taken the advice.

@@ -159,7 +159,8 @@ impl<K: Key, V: Send + 'static> SessionsBuilder<K, V> {
     }
 
     /// Sets whether the sessions ask Linux for huge pages from about 185,000 entries on (default: yes), as a
-    /// [table](crate::table::Builder::huge_pages) does. Turn it off if a seccomp filter forbids that `madvise`.
+    /// [table](crate::table::Builder::huge_pages) does. That memory bypasses the global allocator and LeakSanitizer.
+    /// Turn it off to avoid that, or if a seccomp filter forbids the `madvise`.
     pub fn huge_pages(self, huge_pages: bool) -> Self {
         Self { huge_pages, ..self }
     }

@@ -7,6 +7,7 @@ use leasehold::clock::ManualClock;
 
 use super::heap;
 use super::rows::{ROWS, Row, Subject};
+use crate::support::mappings::bytes_with_flag;
 use crate::support::own_process;
 use crate::support::table::{DAY, SEC, TERM_MAX, full};
 
@@ -53,7 +54,12 @@ fn round(subject: &Subject, clock: &ManualClock, first: u64, ending: Ending) -> 
     Some(())
 }
 
-/// Returns by how many bytes the heap is larger after ten times the requests.
+/// Returns the bytes of the heap, and of the chunks that large tables map themselves. Only those ask for huge pages.
+fn memory() -> isize {
+    heap() + bytes_with_flag("hg").unwrap_or(0) as isize
+}
+
+/// Returns by how many bytes the [`memory`] is larger after ten times the requests.
 fn growth(row: &Row, requests: u64, ending: Ending, time: Time) -> Option<isize> {
     if row.needs_time && time == Time::Stopped {
         return None;
@@ -73,10 +79,10 @@ fn growth(row: &Row, requests: u64, ending: Ending, time: Time) -> Option<isize>
             sweep();
         }
         if number == rounds {
-            early = heap();
+            early = memory();
         }
     }
-    Some(heap() - early)
+    Some(memory() - early)
 }
 
 #[test]

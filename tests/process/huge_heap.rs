@@ -6,9 +6,9 @@ use std::{fs, ptr};
 use leasehold::clock::ManualClock;
 use leasehold::{Lease, Sessions};
 
-use super::huge_pages::{bytes_with_flag, mappings_with_flag};
 use super::leases_memory::{burst, is_emulated};
 use super::rosters::resident_kib;
+use crate::support::mappings::{bytes_with_flag, mappings_with_flag};
 use crate::support::process::{is_child, this_test};
 use crate::support::table::{HOUR, build, holder};
 use crate::support::{World, own_process};
@@ -94,6 +94,8 @@ fn assert_little_is_filled(start: usize, memory_bytes: &dyn Fn() -> usize, shrin
     check("before the shrink");
     shrink();
     check("after the shrink");
+    let left = resident_bytes().saturating_sub(start);
+    assert!(left <= peak / 5, "{left} bytes of {peak} are resident");
 }
 
 const MILLION: u64 = 1_000_000;
@@ -114,22 +116,17 @@ fn a_table_is_not_filled(capacity: usize) {
 }
 
 #[test]
-fn the_kernel_does_not_fill_the_padding_between_mapped_chunks() {
+fn the_kernel_adds_little_to_a_table() {
     with_huge_heap(LargeBlocks::Mapped, || a_table_is_not_filled(0));
 }
 
 #[test]
-fn the_kernel_does_not_fill_the_padding_in_the_heap_from_a_large_first_chunk_on() {
-    // There, glibc touches the padding before the table can forbid a huge page.
-    let frees_zeros = fs::read_to_string("/sys/kernel/mm/transparent_hugepage/shrink_underused");
-    if !frees_zeros.is_ok_and(|setting| setting.trim() == "1") {
-        return println!("this system keeps the zeros of a huge page that is split");
-    }
+fn the_kernel_adds_little_to_a_table_with_a_large_first_chunk() {
     with_huge_heap(LargeBlocks::InHeap, || a_table_is_not_filled(100_000));
 }
 
 #[test]
-fn the_kernel_does_not_fill_the_padding_of_sessions() {
+fn the_kernel_adds_little_to_sessions() {
     with_huge_heap(LargeBlocks::Mapped, || {
         let start = collapsed_bytes();
         let sessions =
@@ -145,9 +142,8 @@ fn the_kernel_does_not_fill_the_padding_of_sessions() {
     });
 }
 
-/// Allocates 64 MiB, which reuse what the heap has free. Returns how many of them cannot get huge pages.
-fn mib_without_huge_pages() -> usize {
-    let blocks = [(); 64].map(|()| Vec::<u8>::with_capacity(1 << 20));
+/// Returns how many of the blocks cannot get huge pages.
+fn blocks_without_huge_pages(blocks: &[Vec<u8>]) -> usize {
     let ranges = huge_ranges();
     let forbidden = mappings_with_flag("nh");
     let can_be_huge = |block: &&Vec<u8>| {
@@ -156,6 +152,11 @@ fn mib_without_huge_pages() -> usize {
             && !forbidden.iter().any(|mapping| mapping.contains(&address))
     };
     blocks.len() - blocks.iter().filter(can_be_huge).count()
+}
+
+/// Allocates 64 MiB, which reuse what the heap has free. Returns how many of them cannot get huge pages.
+fn mib_without_huge_pages() -> usize {
+    blocks_without_huge_pages(&[(); 64].map(|()| Vec::with_capacity(1 << 20)))
 }
 
 #[test]
@@ -173,18 +174,33 @@ fn the_advice_of_a_shrink_of_many_holders_leaves_huge_pages_to_later_allocations
     });
 }
 
-#[test]
-fn a_dropped_table_lifts_its_guards() {
-    with_huge_heap(LargeBlocks::InHeap, || {
-        let table = build(&ManualClock::new(), |setup| setup.shards(8));
-        let before = mappings_with_flag("nh");
-        for key in 0..300_000 {
-            table.try_acquire(&key, holder(1), HOUR).unwrap().into_grant();
+/// Allocates 96 MiB in blocks while a table grows, and more after its drop.
+fn data_beside_a_table_gets_huge_pages(block_bytes: usize) {
+    let table = build(&ManualClock::new(), |setup| setup.shards(8));
+    let keys_per_block = MILLION / ((96 << 20) / block_bytes) as u64;
+    let mut blocks = Vec::new();
+    for key in 0..MILLION {
+        table.try_acquire(&key, holder(1), HOUR).unwrap().into_grant();
+        if key % keys_per_block == 0 {
+            blocks.push(Vec::with_capacity(block_bytes));
         }
-        assert_ne!(mappings_with_flag("nh"), before);
-        drop(table);
-        assert_eq!(mappings_with_flag("nh"), before);
-    });
+    }
+    // Even without a table, the two ends of each mapping get none.
+    let spoiled = blocks_without_huge_pages(&blocks);
+    assert!(spoiled <= blocks.len() / 4, "{spoiled} of {} blocks", blocks.len());
+    drop(table);
+    let spoiled = mib_without_huge_pages();
+    assert!(spoiled <= 8, "{spoiled} MiB after the drop");
+}
+
+#[test]
+fn a_table_leaves_huge_pages_to_the_heap_that_grows_beside_it() {
+    with_huge_heap(LargeBlocks::InHeap, || data_beside_a_table_gets_huge_pages(64 << 10));
+}
+
+#[test]
+fn a_table_leaves_huge_pages_to_the_blocks_that_are_mapped_beside_it() {
+    with_huge_heap(LargeBlocks::Mapped, || data_beside_a_table_gets_huge_pages(1 << 20));
 }
 
 /// Returns how many huge pages of the whole machine are allocated, but unmapped in part. Linux tells since 6.12.

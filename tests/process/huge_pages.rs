@@ -2,10 +2,9 @@
 //! because it measures the memory of the whole process.
 #![cfg(target_os = "linux")]
 
-use std::fs;
-use std::ops::Range;
 use std::time::Duration;
 
+use crate::support::mappings::bytes_with_flag;
 use crate::support::own_process;
 use leasehold::Sessions;
 use leasehold::clock::ManualClock;
@@ -14,38 +13,9 @@ use leasehold::table::LeaseTable;
 /// Room for some twenty megabytes.
 const KEYS: usize = 400_000;
 
-/// Returns how many bytes of this process's memory are advised to be huge pages: `VmFlags` of `proc_pid_smaps(5)`.
-/// Returns `None` if the system has no huge pages.
+/// Returns how many bytes of this process ask for huge pages, or `None` if the system has none.
 fn advised() -> Option<usize> {
     bytes_with_flag("hg")
-}
-
-/// Like [`advised`], for any flag.
-pub(super) fn bytes_with_flag(wanted: &str) -> Option<usize> {
-    if !fs::exists("/sys/kernel/mm/transparent_hugepage").unwrap() {
-        return None;
-    }
-    Some(mappings_with_flag(wanted).iter().map(Range::len).sum())
-}
-
-/// Returns the addresses of the mappings that have a flag.
-pub(super) fn mappings_with_flag(wanted: &str) -> Vec<Range<usize>> {
-    let maps =
-        fs::read_to_string("/proc/self/smaps").expect("a system with huge pages has this file");
-    assert!(maps.contains("VmFlags:"), "/proc/self/smaps has no flags");
-    let address = |hex| usize::from_str_radix(hex, 16).unwrap();
-    let mut mapping = 0..0;
-    let mut found = Vec::new();
-    for line in maps.lines() {
-        let mut words = line.split_whitespace();
-        let first = words.next().unwrap();
-        if let Some((start, end)) = first.split_once('-') {
-            mapping = address(start)..address(end);
-        } else if first == "VmFlags:" && words.any(|flag| flag == wanted) {
-            found.push(mapping.clone());
-        }
-    }
-    found
 }
 
 /// Turns huge pages off for this process. They make memory resident that was never used, by more than a test's slack.

@@ -5,8 +5,9 @@ use std::thread;
 
 use leasehold::{Holder, KeyedLock, Lease};
 
-use super::huge_pages::{bytes_with_flag, disable_huge_pages};
+use super::huge_pages::disable_huge_pages;
 use super::rosters::resident_kib;
+use crate::support::mappings::bytes_with_flag;
 use crate::support::{Task, World, own_process};
 
 const BURST: u64 = 200_000;

@@ -11,6 +11,7 @@ mod leases_memory;
 mod lock;
 mod lock_free;
 mod log;
+mod mapped_chunks;
 mod memory;
 mod page_lives;
 mod pauses;

@@ -9,8 +9,9 @@ use leasehold::clock::ManualClock;
 use leasehold::sessions::{SessionError, SessionToken};
 
 use super::fork::succeeds_in_child;
-use super::huge_pages::{bytes_with_flag, disable_huge_pages};
+use super::huge_pages::disable_huge_pages;
 use super::rosters::resident_kib;
+use crate::support::mappings::bytes_with_flag;
 use crate::support::own_process;
 use crate::support::process::this_test;
 

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use super::fork::succeeds_in_child;
-use super::huge_pages::bytes_with_flag;
 use crate::support::growth::{GROWS_ONCE, active_level, crowd};
+use crate::support::mappings::bytes_with_flag;
 use crate::support::table::*;
 use crate::support::threads::spawn_in;
 use crate::support::{RECLAIMED, TERM, World, own_process};

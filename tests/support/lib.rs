@@ -12,6 +12,7 @@ pub mod growth;
 pub mod hazards;
 pub mod keys;
 pub mod ledger;
+pub mod mappings;
 pub mod model;
 #[allow(unsafe_code, reason = "it keeps a guard and its table together")]
 pub mod owned;

@@ -3,13 +3,13 @@
 //! The first chunk has all pages with which a table begins. Later chunks grow with the table, up to the size of one of
 //! the processor's huge pages. For chunks of that size and more, the system is asked for huge pages: then a look-up in
 //! a large table rarely misses the processor's cache of address translations, and a new chunk costs one page fault
-//! instead of five hundred. Such a chunk ends with a [guard](os::GUARD_BYTES).
+//! instead of five hundred. On Linux, the table maps such a chunk itself; see [`block`](crate::mem::block).
 
-use core::alloc::Layout;
+use core::marker::PhantomData;
 use core::ptr::{self, NonNull};
-use std::alloc;
 
-use crate::mem::os::{self, HUGE_PAGE as HUGE, Items};
+use crate::mem::block::{Block, Shape};
+use crate::mem::os::{HUGE_PAGE as HUGE, Items};
 use crate::mem::reserve::Reserve;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_atomic::AtomicBool;
@@ -40,8 +40,8 @@ impl ChunkPolicy {
         (pages / 4).clamp(1, (HUGE / size).max(1))
     }
 
-    fn layout<K>(self, pages: usize) -> Layout {
-        os::layout_of(self.layout.size::<K>(), align_of::<Page<K>>(), pages, self.huge)
+    fn shape<K>(self, pages: usize) -> Shape {
+        Shape::of(self.layout.size::<K>(), align_of::<Page<K>>(), pages, self.huge)
     }
 }
 
@@ -49,7 +49,8 @@ impl ChunkPolicy {
 pub(crate) struct Chunk<K> {
     /// The chunk that was allocated before this one; null if there is none.
     previous: *mut Chunk<K>,
-    first: NonNull<Page<K>>,
+    block: Block,
+    key: PhantomData<NonNull<K>>,
     pages: usize,
     /// The number of pages in this chunk and in all previous ones.
     total: usize,
@@ -67,22 +68,23 @@ impl<K> Chunk<K> {
     ///
     /// # Safety
     ///
-    /// `previous` is null, or a chunk that is not freed yet.
+    /// `previous` is null, or a chunk that is not freed yet. Of all chunks that come after it, only one is used, and not
+    /// after an earlier one is freed.
     pub(crate) unsafe fn allocate(previous: *mut Self, policy: ChunkPolicy) -> NonNull<Self> {
         // SAFETY: by the contract the pointer is null, or the chunk is not freed yet.
-        let before = unsafe { previous.as_ref() }.map_or(0, |chunk| chunk.total);
+        let newest = unsafe { previous.as_ref() };
+        let before = newest.map_or(0, |chunk| chunk.total);
         let pages = policy.after::<K>(before);
-        let layout = policy.layout::<K>(pages);
-        // SAFETY: the layout is not empty.
-        let raw = unsafe { alloc::alloc(layout) };
-        let Some(first) = NonNull::new(raw.cast::<Page<K>>()) else {
-            alloc::handle_alloc_error(layout)
-        };
+        let shape = policy.shape::<K>(pages);
+        let bytes_before = before * policy.layout.size::<K>();
+        // SAFETY: by the contract, and as it has at least one page.
+        let block = unsafe { Block::allocate(shape, newest.map(|it| &it.block), bytes_before) };
         // For `grant_times`, which reaches behind a page. A reference to the page has no provenance there.
-        first.as_ptr().expose_provenance();
+        block.start.as_ptr().expose_provenance();
         let chunk = Self {
             previous,
-            first,
+            block,
+            key: PhantomData,
             pages,
             total: before + pages,
             policy,
@@ -100,24 +102,22 @@ impl<K> Chunk<K> {
     ///
     /// # Safety
     ///
-    /// No thread uses the chunk or any of its pages any more.
+    /// No thread uses the chunk, a later one, or any of their pages any more.
     pub(crate) unsafe fn free(chunk: NonNull<Self>) {
         // SAFETY: it was leaked from a box in `allocate`, and by the contract is not used again.
         let chunk = unsafe { Box::from_raw(chunk.as_ptr()) };
-        if chunk.policy.huge {
-            chunk.items().lift_guard();
-        }
-        // SAFETY: the memory was allocated with this layout in `allocate`.
-        unsafe { alloc::dealloc(chunk.first.as_ptr().cast(), chunk.layout()) };
+        let shape = chunk.shape();
+        // SAFETY: the block was allocated with this shape, and by the contract is not used again.
+        unsafe { chunk.block.free(shape) };
     }
 
-    fn layout(&self) -> Layout {
-        self.policy.layout::<K>(self.pages)
+    fn shape(&self) -> Shape {
+        self.policy.shape::<K>(self.pages)
     }
 
     /// Returns the size of the chunk's memory.
     pub(crate) fn bytes(&self) -> u64 {
-        self.layout().size() as u64
+        self.shape().layout.size() as u64
     }
 
     /// Returns the chunk that was allocated before this one; null if there is none.
@@ -157,8 +157,8 @@ impl<K> Chunk<K> {
 
     pub(super) fn items(&self) -> Items {
         let item_bytes = self.policy.layout.size::<K>();
-        let spare_bytes = self.layout().size() - self.pages * item_bytes;
-        Items { start: self.first.cast(), item_bytes, len: self.pages, spare_bytes }
+        let spare_bytes = self.shape().layout.size() - self.pages * item_bytes;
+        Items { start: self.block.start, item_bytes, len: self.pages, spare_bytes }
     }
 
     /// Returns the number of pages in all earlier chunks.
@@ -177,14 +177,13 @@ impl<K> Chunk<K> {
     pub(super) fn page(&self, index: usize) -> NonNull<Page<K>> {
         assert!(index < self.pages);
         // SAFETY: the chunk has more than `index` pages.
-        unsafe { self.policy.layout.nth(self.first, index) }
+        unsafe { self.policy.layout.nth(self.block.start.cast(), index) }
     }
 }
 
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod tests {
     use super::*;
-    use crate::mem::os::GUARD_BYTES;
 
     fn policy(pages: usize, huge: bool) -> ChunkPolicy {
         ChunkPolicy { layout: PageLayout::Plain, pages, huge }
@@ -198,16 +197,16 @@ mod tests {
         while total * page < 100 * HUGE {
             let next = policy.after::<u64>(total);
             assert!(next == 1 || next <= total / 4);
-            let layout = policy.layout::<u64>(next);
+            let layout = policy.shape::<u64>(next).layout;
             assert!(next * page <= layout.size().min(HUGE));
             if layout.align() == HUGE {
-                assert_eq!(layout.size(), HUGE + GUARD_BYTES);
+                assert_eq!(layout.size(), HUGE);
             } else {
                 assert!(layout.size() < HUGE);
             }
             total += next;
         }
-        assert_eq!(policy.layout::<u64>(policy.after::<u64>(total)).align(), HUGE);
+        assert_eq!(policy.shape::<u64>(policy.after::<u64>(total)).layout.align(), HUGE);
     }
 
     #[test]
@@ -221,7 +220,7 @@ mod tests {
         // These pages would take more memory than there are addresses.
         let beyond = policy(usize::MAX, true);
         assert_eq!(beyond.after::<u64>(0), 1);
-        assert!(beyond.layout::<u64>(1).size() < HUGE);
+        assert!(beyond.shape::<u64>(1).layout.size() < HUGE);
     }
 
     #[test]
@@ -230,7 +229,7 @@ mod tests {
         for huge in [false, true] {
             let policy = policy(1000, huge);
             assert_eq!(policy.after::<Large>(500), 1);
-            assert!(policy.layout::<Large>(1).size() >= PageLayout::Plain.size::<Large>());
+            assert!(policy.shape::<Large>(1).layout.size() >= PageLayout::Plain.size::<Large>());
         }
     }
 
@@ -240,7 +239,7 @@ mod tests {
         struct Wide;
         assert!(align_of::<Wide>() > HUGE);
         for huge in [false, true] {
-            let layout = policy(1, huge).layout::<Wide>(1);
+            let layout = policy(1, huge).shape::<Wide>(1).layout;
             assert_eq!(layout.align(), align_of::<Page<Wide>>());
         }
     }
@@ -248,6 +247,9 @@ mod tests {
     #[test]
     fn huge_pages_can_be_declined() {
         let policy = policy(1 << 20, false);
-        assert_eq!(policy.layout::<u64>(policy.after::<u64>(0)).align(), align_of::<Page<u64>>());
+        assert_eq!(
+            policy.shape::<u64>(policy.after::<u64>(0)).layout.align(),
+            align_of::<Page<u64>>()
+        );
     }
 }

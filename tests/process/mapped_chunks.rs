@@ -1,0 +1,106 @@
+//! A large table maps its chunks itself, so no allocator sees them. These tests ask the kernel instead.
+#![cfg(all(target_os = "linux", target_env = "gnu", not(leasehold_tiny)))]
+
+use std::fs;
+use std::os::unix::process::ExitStatusExt;
+
+use leasehold::clock::ManualClock;
+
+use super::leases_memory::is_emulated;
+use crate::support::own_process;
+use crate::support::process::{is_child, this_test};
+use crate::support::table::{HOUR, Table, build, holder};
+
+const MIB: usize = 1 << 20;
+
+fn table_with_capacity(capacity: usize) -> Table {
+    build(&ManualClock::new(), |setup| setup.shards(8).capacity(capacity))
+}
+
+fn grown_table(keys: u64) -> Table {
+    let table = table_with_capacity(0);
+    for key in 0..keys {
+        table.try_acquire(&key, holder(1), HOUR).unwrap().into_grant();
+    }
+    table
+}
+
+fn mapping_count() -> usize {
+    fs::read_to_string("/proc/self/maps").unwrap().lines().count()
+}
+
+/// Returns the size of all mappings, in bytes.
+fn address_space() -> usize {
+    let status = fs::read_to_string("/proc/self/status").unwrap();
+    let line = status.lines().find(|line| line.starts_with("VmSize:")).unwrap();
+    line.split_whitespace().nth(1).unwrap().parse::<usize>().unwrap() << 10
+}
+
+#[test]
+fn the_chunks_of_a_table_merge_into_few_mappings() {
+    own_process!();
+    if is_emulated() {
+        return;
+    }
+    let before = mapping_count();
+    let table = grown_table(1_000_000);
+    assert!(table.memory_bytes() > 40 * MIB, "too few chunks to show anything");
+    let added = mapping_count() - before;
+    assert!(added <= 20, "{added} mappings");
+}
+
+#[test]
+fn a_table_reports_what_it_maps() {
+    own_process!();
+    if is_emulated() {
+        return;
+    }
+    let before = address_space();
+    let table = table_with_capacity(500_000);
+    let mapped = address_space() - before;
+    let reported = table.memory_bytes();
+    assert!(mapped.abs_diff(reported) < MIB, "{reported} of {mapped} bytes");
+}
+
+/// Checks that dropped tables leave neither a chunk nor the room in which it was aligned.
+#[track_caller]
+fn assert_unmapped(make: fn() -> Table) {
+    // The allocator keeps the address space of the first ones.
+    (0..2).for_each(|_| drop(make()));
+    let before = address_space();
+    for _ in 0..3 {
+        assert!(make().memory_bytes() > 12 * MIB, "too small to have mapped chunks");
+    }
+    let left = address_space().saturating_sub(before);
+    assert!(left < MIB, "{left} bytes are left");
+}
+
+#[test]
+fn a_dropped_table_unmaps_its_chunks() {
+    own_process!();
+    if is_emulated() {
+        return;
+    }
+    assert_unmapped(|| table_with_capacity(500_000));
+    assert_unmapped(|| grown_table(300_000));
+}
+
+#[test]
+fn a_failed_mapping_aborts_like_a_failed_allocation() {
+    if is_emulated() {
+        return;
+    }
+    if is_child() {
+        let limit = |bytes| libc::rlimit { rlim_cur: bytes, rlim_max: bytes };
+        let room = address_space() + 64 * MIB;
+        // SAFETY: the calls only read their argument.
+        unsafe {
+            assert_eq!(libc::setrlimit(libc::RLIMIT_CORE, &limit(0)), 0);
+            assert_eq!(libc::setrlimit(libc::RLIMIT_AS, &limit(room as libc::rlim_t)), 0);
+        }
+        return drop(table_with_capacity(5_000_000));
+    }
+    let output = this_test().env("RUST_BACKTRACE", "0").output().unwrap();
+    assert_eq!(output.status.signal(), Some(libc::SIGABRT), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("memory allocation of"), "{output:?}");
+}
