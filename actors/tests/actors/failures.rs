@@ -1,0 +1,241 @@
+//! Errors, panics and hangs: what callers get, and what is reported.
+
+use std::cell::RefCell;
+use std::io;
+use std::sync::Once;
+
+use leasehold_actors::{Actors, CallError, Cause, FailureKind, Step};
+use tokio::runtime;
+use tokio::time::{Duration, Instant, sleep};
+use tracing::info_span;
+
+use crate::harness::{Act, Event, Probe, TERM, World, assert_matches, builder, ms, paused, probes};
+
+/// Returns each way to fail, with the text of its failure.
+fn faults() -> [(Act, &'static str); 3] {
+    [
+        (Act::Fail, "the database is down"),
+        (Act::Panic, "a bug"),
+        (Act::Hang, "it was not renewed within its term"),
+    ]
+}
+
+#[test]
+fn a_failed_message_is_in_doubt_and_unread_ones_go_to_a_successor() {
+    paused(async {
+        for (fault, text) in faults() {
+            let actors = probes();
+            let failing = actors.call("a", fault);
+            let unread = actors.call("a", Act::Nothing);
+
+            let error = failing.await.unwrap_err();
+            assert!(error.may_have_taken_effect());
+            assert!(error.to_string().contains(text), "{error}");
+            assert_matches!(unread.await, Ok(1));
+            assert_eq!(actors.shared().events("a"), [Event::Start, Event::Start]);
+        }
+    });
+}
+
+#[test]
+fn a_failure_is_reported_once_with_its_key_step_and_kind() {
+    paused(async {
+        for step in [Step::Start, Step::Message, Step::Timer, Step::Stop] {
+            for (fault, text) in faults() {
+                let actors = probes();
+                actors.shared().script("a", step, fault.clone());
+                let first = if step == Step::Message { fault } else { Act::SetTimer(ms(1)) };
+                actors.send("a", first).unwrap();
+                sleep(200 * TERM).await;
+
+                let failures = actors.shared().failures();
+                let [failure] = &failures[..] else { panic!("{failures:?}") };
+                assert_eq!((failure.key.as_str(), failure.step), ("a", step));
+                assert!(failure.kind.to_string().contains(text), "{failure}");
+                let stats = actors.stats();
+                assert_eq!((stats.starts, stats.failures, stats.running), (1, 1, 0));
+            }
+        }
+    });
+}
+
+#[test]
+fn a_database_that_is_down_shows_in_errors_reports_and_metrics() {
+    paused(async {
+        let actors = probes();
+        actors.shared().script("a", Step::Start, Act::Fail);
+        actors.send("a", Act::Note(1)).unwrap();
+        for mut call in [2, 3].map(|number| actors.call("a", Act::Note(number))) {
+            let error = (&mut call).await.unwrap_err();
+            assert_matches!(&error, CallError::StartFailed(FailureKind::Error(_)));
+            assert!(!error.may_have_taken_effect());
+            assert_matches!(call.into_message(), Some(Act::Note(_)));
+        }
+
+        // The start is not repeated until another message arrives.
+        sleep(10 * TERM).await;
+        let stats = actors.stats();
+        assert_eq!(
+            (stats.starts, stats.failures, stats.lost_messages, stats.running),
+            (1, 1, 1, 0)
+        );
+        assert_eq!(actors.shared().failures().len(), 1);
+        actors.shared().script("a", Step::Start, Act::Nothing);
+        assert_matches!(actors.call("a", Act::Nothing).await, Ok(1));
+    });
+}
+
+#[test]
+fn a_hang_ends_after_a_term_and_its_successor_has_a_higher_token() {
+    paused(async {
+        let actors = probes();
+        let (watches, mut received) = tokio::sync::mpsc::unbounded_channel();
+        let publish = Act::run(move |cx| watches.send(cx.watch().clone()).unwrap());
+        let origin = Instant::now();
+
+        let hung = actors.call("a", publish.clone().then(Act::Hang)).await;
+        assert_matches!(hung, Err(CallError::Failed(FailureKind::Lost(Cause::Expired))));
+        assert!((TERM..2 * TERM).contains(&origin.elapsed()), "{:?}", origin.elapsed());
+
+        actors.call("a", publish).await.unwrap();
+        let old = received.recv().await.unwrap();
+        let new = received.recv().await.unwrap();
+        assert!(old.check().is_err());
+        assert!(new.check().unwrap() > old.token());
+    });
+}
+
+#[test]
+#[should_panic = "timers are disabled"]
+fn build_panics_on_a_runtime_without_timers() {
+    let runtime = runtime::Builder::new_current_thread().build().unwrap();
+    let _entered = runtime.enter();
+    Actors::<Probe>::builder("probes", TERM).build(World::default());
+}
+
+#[test]
+#[should_panic = "zero"]
+fn build_panics_on_a_term_of_zero() {
+    paused(async { Actors::<Probe>::builder("probes", Duration::ZERO).build(World::default()) });
+}
+
+#[test]
+#[should_panic = "zero"]
+fn build_panics_on_a_limit_of_zero_actors() {
+    paused(async { builder().max_actors(0).build(World::default()) });
+}
+
+#[test]
+#[should_panic = "zero"]
+fn build_panics_on_a_mailbox_capacity_of_zero() {
+    paused(async { builder().mailbox_capacity(0).build(World::default()) });
+}
+
+thread_local! {
+    static LOG: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
+
+/// What `tracing` has logged on this thread.
+struct Log;
+
+impl Log {
+    /// Returns a set without `on_failure`, whose lines go to the log.
+    fn probes() -> Actors<Probe> {
+        // The subscriber is global, as `tracing` caches across threads whether a line is enabled.
+        static SUBSCRIBE: Once = Once::new();
+        SUBSCRIBE.call_once(|| {
+            let subscriber =
+                tracing_subscriber::fmt().with_ansi(false).with_writer(|| Self).finish();
+            tracing::subscriber::set_global_default(subscriber).unwrap();
+        });
+        builder().build(World::default())
+    }
+
+    /// Empties the log, which must have one line of this crate, and returns that line.
+    #[track_caller]
+    fn take_line() -> String {
+        let text = String::from_utf8(LOG.take()).unwrap();
+        let lines = Vec::from_iter(text.lines().filter(|line| line.contains("leasehold_actors")));
+        assert_eq!(lines.len(), 1, "{text}");
+        lines[0].to_owned()
+    }
+}
+
+impl io::Write for Log {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        LOG.with_borrow_mut(|log| log.write(bytes))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[test]
+fn a_failure_is_logged_as_a_warning_by_default() {
+    paused(async {
+        let actors = Log::probes();
+        actors.shared().script("ann", Step::Start, Act::Fail);
+        actors.call("ann", Act::Nothing).await.unwrap_err();
+
+        let line = Log::take_line();
+        for part in ["WARN", "probes", "ann", "Start", "the database is down"] {
+            assert!(line.contains(part), "{line}");
+        }
+    });
+}
+
+#[test]
+fn a_failure_is_logged_in_the_span_of_its_message() {
+    paused(async {
+        for (fault, text) in faults() {
+            let actors = Log::probes();
+            info_span!("earlier").in_scope(|| actors.send("a", Act::Nothing)).unwrap();
+            info_span!("culprit").in_scope(|| actors.send("a", fault)).unwrap();
+            info_span!("later").in_scope(|| actors.call("a", Act::Nothing)).await.unwrap();
+
+            let line = Log::take_line();
+            assert!(line.contains("WARN culprit: ") && line.contains(text), "{line}");
+        }
+    });
+}
+
+#[test]
+fn a_failed_start_is_logged_in_the_span_of_the_first_message() {
+    paused(async {
+        for (fault, text) in faults() {
+            let actors = Log::probes();
+            actors.shared().script("a", Step::Start, fault);
+            info_span!("first").in_scope(|| actors.send("a", Act::Nothing)).unwrap();
+            info_span!("later").in_scope(|| actors.call("a", Act::Nothing)).await.unwrap_err();
+
+            let line = Log::take_line();
+            assert!(line.contains("WARN first: ") && line.contains(text), "{line}");
+        }
+    });
+}
+
+#[test]
+fn a_failed_timer_is_not_logged_in_the_span_of_an_earlier_message() {
+    paused(async {
+        let actors = Log::probes();
+        actors.shared().script("a", Step::Timer, Act::Fail);
+        info_span!("earlier").in_scope(|| actors.send("a", Act::SetTimer(ms(1)))).unwrap();
+        sleep(TERM).await;
+
+        let line = Log::take_line();
+        assert!(!line.contains("earlier"), "{line}");
+    });
+}
+
+#[test]
+fn a_handler_runs_in_the_span_of_its_caller() {
+    paused(async {
+        let actors = Log::probes();
+        let log = Act::run(|_| tracing::info!(target: "leasehold_actors", "handled"));
+        info_span!("request").in_scope(|| actors.call("a", log)).await.unwrap();
+
+        let line = Log::take_line();
+        assert!(line.contains("INFO request: "), "{line}");
+    });
+}

@@ -1,0 +1,144 @@
+//! Keys, messages and hooks that normalise, panic, or use the set.
+
+use std::cell::Cell;
+use std::panic::resume_unwind;
+use std::rc::Rc;
+
+use leasehold_actors::{CallError, Cause, FailureKind, Step};
+use tokio::time::{sleep, timeout};
+
+use crate::harness::{
+    Act, Name, TERM, World, assert_matches, build, builder, ms, paused, probes, secs,
+};
+
+#[test]
+fn a_hang_ends_under_a_key_that_is_normalised() {
+    paused(async {
+        let actors = probes();
+        let hung = actors.call("Ann", Act::Hang).await;
+        assert_matches!(hung, Err(CallError::Failed(FailureKind::Lost(Cause::Expired))));
+    });
+}
+
+#[test]
+fn all_spellings_of_a_normalised_key_reach_one_actor() {
+    paused(async {
+        let actors = probes();
+        for (count, key) in (1..).zip(["Ann", "ann", "ANN", "Ann"]) {
+            assert_eq!(actors.call(key, Act::Nothing).await.unwrap(), count);
+        }
+        assert_eq!(actors.keys(), [Name::of("ann")]);
+    });
+}
+
+#[test]
+fn the_drop_of_a_key_can_use_the_set() {
+    paused(async {
+        let actors = build(builder().max_actors(1));
+        let drops = Rc::new(Cell::new(0));
+        let (set, counted) = (actors.clone(), drops.clone());
+        Name::on_drop(Some(Box::new(move |key| {
+            // Between them, these take every lock of the set.
+            drop(set.keys());
+            drop(set.call_if_running(key, Act::Nothing));
+            counted.set(counted.get() + 1);
+        })));
+
+        // A mailbox ends in each possible way.
+        actors.call("Normalised", Act::Stop).await.unwrap();
+        sleep(TERM).await;
+        for fault in [Act::Fail, Act::Panic, Act::Hang] {
+            actors.call("failed", fault).await.unwrap_err();
+        }
+        actors.call("evicted", Act::Nothing).await.unwrap();
+        actors.send("idle", Act::Sleep(ms(100))).unwrap();
+        actors.send("rejected", Act::Nothing).unwrap_err();
+        sleep(secs(200)).await;
+        actors.send("cancelled", Act::Wait(secs(60))).unwrap();
+        actors.shutdown(secs(1)).await.unwrap_err();
+        sleep(TERM).await;
+
+        Name::on_drop(None);
+        assert!(drops.get() >= 6, "{}", drops.get());
+    });
+}
+
+#[test]
+fn a_panic_in_the_clone_of_a_key_leaves_no_caller_waiting() {
+    paused(async {
+        // Each clone from the first failure to the successor's reply panics once.
+        for clones in 0.. {
+            let actors = build(builder().max_actors(1));
+            let arm = Act::run(move |_| _ = Name::panic_after_clones(Some(clones)));
+            let failing = actors.call("a", arm.then(Act::Fail));
+            let unread = actors.call("a", Act::Nothing);
+
+            assert_matches!(timeout(10 * TERM, failing).await, Ok(Err(CallError::Failed(_))));
+            let unread = timeout(10 * TERM, unread).await;
+            assert_matches!(unread, Ok(Ok(1) | Err(CallError::StartFailed(_))));
+            let is_past_the_last_clone = Name::panic_after_clones(None);
+            assert_matches!(actors.call("b", Act::Nothing).await, Ok(1));
+            actors.shutdown(secs(10)).await.unwrap();
+            if is_past_the_last_clone {
+                return assert!(clones > 0);
+            }
+        }
+    });
+}
+
+struct PanicsOnDrop;
+
+impl Drop for PanicsOnDrop {
+    fn drop(&mut self) {
+        resume_unwind(Box::new("the message's drop"));
+    }
+}
+
+fn message_that_panics_on_drop() -> Act {
+    let payload = PanicsOnDrop;
+    Act::run(move |_| {
+        let _captured = &payload;
+    })
+}
+
+#[test]
+fn a_panic_in_the_drop_of_a_message_leaves_no_caller_of_a_failed_start_waiting() {
+    paused(async {
+        let actors = probes();
+        actors.shared().script("a", Step::Start, Act::Fail);
+        actors.send("a", message_that_panics_on_drop()).unwrap();
+        actors.send("a", message_that_panics_on_drop()).unwrap();
+        let call = actors.call("a", Act::Nothing);
+        let stopped = actors.stop("a");
+
+        assert_matches!(call.await, Err(CallError::StartFailed(_)));
+        assert_eq!(stopped.await.unwrap_err().step, Step::Start);
+        assert_eq!(actors.stats().lost_messages, 2);
+    });
+}
+
+#[test]
+fn a_panic_in_the_drop_of_a_message_does_not_end_a_shutdown() {
+    paused(async {
+        let actors = probes();
+        actors.send("a", Act::Wait(secs(6))).unwrap();
+        actors.send("a", message_that_panics_on_drop()).unwrap();
+        let call = actors.call("a", Act::Nothing);
+
+        assert_eq!(actors.shutdown(secs(10)).await.unwrap_err().lost_messages, 1);
+        assert_matches!(call.await, Err(CallError::Closed));
+        assert_eq!(actors.shared().saved("a"), 1);
+    });
+}
+
+#[test]
+fn a_panic_in_on_failure_leaves_no_caller_waiting() {
+    paused(async {
+        let panic = |_: &_| resume_unwind(Box::new("the hook"));
+        let actors = builder().on_failure(panic).build(World::default());
+        for fault in [Act::Hang, Act::Fail, Act::Hang] {
+            assert_matches!(actors.call("a", fault).await, Err(CallError::Failed(_)));
+        }
+        assert_matches!(actors.call("a", Act::Nothing).await, Ok(1));
+    });
+}

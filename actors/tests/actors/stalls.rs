@@ -1,0 +1,222 @@
+//! Blocked workers and long backlogs of the executor.
+//!
+//! A test occupies all workers but one, so that it knows where the tasks are queued. It moves the leases' clock only while
+//! all workers are blocked, so that no healthy step is under way.
+
+use std::future::poll_fn;
+use std::sync::Once;
+use std::task::Poll;
+use std::thread;
+use std::time::Duration;
+
+use leasehold_actors::{Actors, CallError, Cause, FailureKind};
+
+use crate::harness::{Act, Gate, LeaseClock, Probe, Threads, World, assert_matches, build, ms};
+
+const TERM: Duration = ms(10);
+
+fn set_on(threads: &Threads) -> (Actors<Probe>, LeaseClock) {
+    let clock = LeaseClock::new();
+    let builder = Actors::builder("probes", TERM).idle_timeout(Duration::MAX);
+    (threads.enter(|| build(builder.leases(clock.leases.clone()))), clock)
+}
+
+fn send_to(key: &'static str, act: Act) -> Act {
+    Act::run(move |cx| cx.actors().send(key, act.clone()).unwrap())
+}
+
+#[test]
+fn healthy_actors_keep_their_state_while_the_only_worker_blocks() {
+    let threads = Threads::new(1);
+    let (actors, clock) = set_on(&threads);
+    let keys = Vec::from_iter((0..50).map(|number| number.to_string()));
+    for key in &keys {
+        threads.wait(actors.call(key.as_str(), Act::Nothing)).unwrap();
+    }
+
+    let gate = Gate::default();
+    let blocker = actors.call("blocker", Act::Block(gate.clone()));
+    gate.wait_for_arrival();
+    let calls = Vec::from_iter(keys.iter().map(|key| actors.call(key.as_str(), Act::Nothing)));
+    clock.pass(3 * TERM);
+    gate.open();
+
+    for call in calls {
+        assert_matches!(threads.wait(call), Ok(2));
+    }
+    let blocker = threads.wait(blocker);
+    assert_matches!(blocker, Err(CallError::Failed(FailureKind::Lost(Cause::Expired))));
+    assert_eq!((actors.stats().starts, actors.stats().failures), (51, 1));
+}
+
+#[test]
+fn an_actor_that_has_yielded_goes_on_while_its_worker_blocks() {
+    let threads = Threads::new(2);
+    let (actors, clock) = set_on(&threads);
+    let spare = threads.occupy_a_worker();
+    let busy = threads.occupy_a_worker();
+
+    // The backlog uses up the task's budget, so it yields to the blocker.
+    let gate = Gate::default();
+    actors.send("a", send_to("blocker", Act::Block(gate.clone()))).unwrap();
+    for number in 0..1_000 {
+        actors.send("a", Act::Note(number)).unwrap();
+    }
+    let last = actors.call("a", Act::Nothing);
+    busy.open();
+    gate.wait_for_arrival();
+    assert!(actors.shared().notes("a").len() < 1_000, "the actor has never yielded");
+
+    clock.pass(3 * TERM);
+    spare.open();
+    assert_matches!(threads.wait(last), Ok(1_002));
+    gate.open();
+}
+
+#[test]
+fn an_actor_that_a_blocking_handler_has_woken_is_taken_over_with_its_state() {
+    let threads = Threads::new(2);
+    let (actors, clock) = set_on(&threads);
+    let spare = threads.occupy_a_worker();
+    threads.wait(actors.call("a", Act::Nothing)).unwrap();
+
+    // The woken task is in the blocked worker's LIFO slot, from which no other worker steals.
+    let (handled, mut received) = tokio::sync::mpsc::unbounded_channel();
+    let wake = send_to("a", Act::run(move |_| handled.send(()).unwrap()));
+    let gate = Gate::default();
+    actors.send("blocker", wake.then(Act::Block(gate.clone()))).unwrap();
+    gate.wait_for_arrival();
+
+    clock.pass(3 * TERM);
+    spare.open();
+    assert_eq!(threads.wait(received.recv()), Some(()));
+    assert_matches!(threads.wait(actors.call("a", Act::Nothing)), Ok(3));
+
+    // The stuck task finds that it was replaced.
+    gate.open();
+    threads.wait(actors.stop("a")).unwrap();
+    assert_eq!(actors.shared().saved("a"), 3);
+}
+
+#[test]
+fn an_actor_that_another_blocking_task_has_woken_is_taken_over_at_its_next_message() {
+    let threads = Threads::new(2);
+    let (actors, clock) = set_on(&threads);
+    let spare = threads.occupy_a_worker();
+    threads.wait(actors.call("a", Act::Nothing)).unwrap();
+
+    // No lease expires here, so the supervisor learns of nothing.
+    let gate = Gate::default();
+    let (sender, inside) = (actors.clone(), gate.clone());
+    threads.workers().spawn(async move {
+        sender.send("a", Act::Nothing).unwrap();
+        inside.block();
+    });
+    gate.wait_for_arrival();
+
+    clock.pass(3 * TERM);
+    spare.open();
+    assert_matches!(threads.wait(actors.call("a", Act::Nothing)), Ok(3));
+    gate.open();
+}
+
+#[test]
+fn a_handler_that_blocks_its_thread_is_replaced_meanwhile() {
+    let threads = Threads::new(2);
+    let (actors, clock) = set_on(&threads);
+    let spare = threads.occupy_a_worker();
+    let gate = Gate::default();
+    let blocked = actors.call("a", Act::Block(gate.clone()));
+    let unread = actors.call("a", Act::Nothing);
+    gate.wait_for_arrival();
+
+    clock.pass(3 * TERM);
+    spare.open();
+    let blocked = threads.wait(blocked);
+    assert_matches!(blocked, Err(CallError::Failed(FailureKind::Lost(Cause::Expired))));
+    assert_matches!(threads.wait(unread), Ok(1));
+
+    // Only the old instance's worker is free, so that instance has returned before the next call.
+    let spare = threads.occupy_a_worker();
+    gate.open();
+    threads.occupy_a_worker().open();
+    spare.open();
+    assert_matches!(threads.wait(actors.call("a", Act::Nothing)), Ok(2));
+    assert_eq!((actors.stats().failures, actors.stats().running), (1, 1));
+}
+
+#[test]
+fn the_supervisor_goes_on_when_it_has_yielded_and_its_worker_blocks() {
+    let threads = Threads::new(2);
+    let clock = LeaseClock::new();
+    let gate = Gate::default();
+    // The first report queues a blocking task on the supervisor's worker. The others use up the supervisor's budget.
+    let (first, inside) = (Once::new(), gate.clone());
+    let block_next = move |_: &_| {
+        let inside = inside.clone();
+        first.call_once(|| drop(tokio::spawn(async move { inside.block() })));
+    };
+    let builder = Actors::<Probe>::builder("probes", TERM).leases(clock.leases.clone());
+    let actors = threads.enter(|| builder.on_failure(block_next).build(World::default()));
+
+    let (begun, mut received) = tokio::sync::mpsc::unbounded_channel();
+    let hang = Act::run(move |_| begun.send(()).unwrap()).then(Act::Hang);
+    let calls =
+        Vec::from_iter((0..500).map(|key| actors.call(key.to_string().as_str(), hang.clone())));
+    for _ in &calls {
+        threads.wait(received.recv());
+    }
+
+    let spare = threads.occupy_a_worker();
+    let busy = threads.occupy_a_worker();
+    clock.pass(3 * TERM);
+    busy.open();
+    gate.wait_for_arrival();
+    spare.open();
+    for call in calls {
+        assert_matches!(threads.wait(call), Err(CallError::Failed(FailureKind::Lost(_))));
+    }
+    gate.open();
+}
+
+/// Goes to the back of the worker's queue. `yield_now` would wait until that is empty.
+async fn requeue() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if has_yielded {
+            return Poll::Ready(());
+        }
+        has_yielded = true;
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
+#[test]
+fn takeovers_do_not_starve_an_actor_behind_a_backlog_of_over_a_term() {
+    // One thread has no LIFO slot, so each task of the actor is queued behind the other senders.
+    let threads = Threads::new(1);
+    threads.wait(async {
+        let builder = Actors::builder("probes", TERM).leases(LeaseClock::new().leases);
+        let actors = build(builder);
+        actors.call("a", Act::Nothing).await.unwrap();
+
+        let senders = [(); 3].map(|()| {
+            let actors = actors.clone();
+            tokio::spawn(async move {
+                for round in 0..5 {
+                    actors.send("a", Act::Note(round)).unwrap();
+                    thread::sleep(TERM);
+                    requeue().await;
+                }
+                actors.shared().notes("a").len()
+            })
+        });
+        for sender in senders {
+            let handled = sender.await.unwrap();
+            assert!(handled >= 9, "only {handled} of 15 messages were handled during the backlog");
+        }
+        assert_matches!(actors.call("a", Act::Nothing).await, Ok(17));
+    });
+}
