@@ -1,7 +1,12 @@
 //! A crawler with an actor per host, which parses on a thread pool. `docs/actors.md` quotes it.
 //!
 //! It meets a fetch that hangs, one that panics, a parser that hangs and one that is only slow, and checks what each of them
-//! costs. `cargo test --example crawler --features tokio` runs its tests.
+//! costs.
+//!
+//! Read `actor`, `supervise` and `shut_down`, in that order.
+//!
+//! `cargo test --example crawler --features tokio` runs `crawler/tests.rs`. It tests each failure on tokio's paused clock, and
+//! shows how to advance that clock while the pool has work.
 
 #[cfg(all(test, feature = "tokio"))]
 #[macro_use]
@@ -37,17 +42,29 @@ struct Visit {
 struct Crawler {
     leases: Leases,
     term: Duration,
-    holder: Holder,                  // leases.holder("crawler", term)
-    pool: Pool,                      // Pool::new(threads, term)?
-    sockets: Semaphore,              // Semaphore::new(SOCKETS)
-    words: LeasedMap<String, usize>, // LeasedMap::new(&leases)
-    supervisors: watch::Sender<()>,  // watch::Sender::new(())
+    holder: Holder,
+    /// Runs the parsers. A hung one fails only its message, with `Hung`, but it keeps its thread. So the pool starts another
+    /// thread, for up to 64 hangs at a time. Beyond that, each hang leaves one working thread fewer.
+    ///
+    /// A host gets `Exhausted` while eight of its parsers hang, and every host does once no working thread is left.
+    pool: Pool,
+    sockets: Semaphore,
+    /// The actors' state. It outlives a restart, and rejects the writes of a replaced actor. Reads need no lease.
+    words: LeasedMap<String, usize>,
+    /// Each supervisor holds a receiver, so that a shutdown can wait for all of them.
+    supervisors: watch::Sender<()>,
+    /// An actor finishes only when its inbox has no sender. So clone one only for a call, and do not store the clone.
     senders: Mutex<HashMap<String, mpsc::Sender<Visit>>>,
 }
 
 /// Outlives its actor, so that a restart keeps the unread messages.
 type Inbox = Arc<Mutex<mpsc::Receiver<Visit>>>;
 
+/// Connects to a host, and then handles its visits until the inbox is empty and has no sender.
+///
+/// Each wait is in `renew_until`, which keeps the lease. Each step that can hang is in `run`, which cancels it after a term.
+/// No step may block its thread, as neither `run` nor `abort` can interrupt that. If `connect` blocked, each restart would
+/// block another of tokio's workers, until the whole runtime stopped.
 async fn actor(
     crawler: Arc<Crawler>,
     mut lease: Lease,
@@ -82,6 +99,10 @@ async fn actor(
 const PAUSE: Duration = Duration::from_millis(100);
 const MAX_STARTS: u32 = 10;
 
+/// Restarts a host's actor until it returns `Ok`, or fails to start ten times in a row.
+///
+/// The backoff spreads those starts over about 100 s. After the last, the queued messages fail, and so do new ones until
+/// `add_host` is called again.
 async fn supervise(crawler: Arc<Crawler>, host: &str, inbox: &Inbox) -> Result<(), Error> {
     let mut failed_starts = 0;
     while failed_starts < MAX_STARTS {
@@ -90,7 +111,10 @@ async fn supervise(crawler: Arc<Crawler>, host: &str, inbox: &Inbox) -> Result<(
             // Back off under the lease, so that `revoke_all` interrupts the wait.
             _ = lease.renew_until(sleep(PAUSE * 2_u32.pow(failed_starts))).await;
         }
-        _ = lease.renew_for(crawler.term * 4); // The limit for the actor to start and renew.
+        // The new task must run and renew within this limit. Raise it if the executor can fall
+        // further behind, as when thousands of actors start at once. Keep it finite, or a hang
+        // before the first renewal would go unnoticed.
+        _ = lease.renew_for(crawler.term * 4);
         let ended = lease.ended();
         let (started, mut has_started) = oneshot::channel();
         let mut task = tokio::spawn(actor(crawler.clone(), lease, inbox.clone(), started));
@@ -108,6 +132,7 @@ async fn supervise(crawler: Arc<Crawler>, host: &str, inbox: &Inbox) -> Result<(
     Err("the actor cannot start".into())
 }
 
+/// Creates a host's inbox, and spawns its supervisor.
 fn add_host(crawler: Arc<Crawler>, host: String) {
     let (sender, receiver) = mpsc::channel(16);
     let inbox = Arc::new(Mutex::new(receiver));
@@ -124,13 +149,21 @@ fn add_host(crawler: Arc<Crawler>, host: String) {
     });
 }
 
+/// Lets the actors finish their inboxes within `grace`, and then stops them and the pool.
+///
+/// An actor that blocks its thread would still keep `#[tokio::main]` from returning. If yours can, call `process::exit` next.
 async fn shut_down(crawler: &Crawler, grace: Duration) -> Result<(), Error> {
+    // 1. Drop the senders, which ends each actor's loop. Actors can then no longer call each other.
+    // If yours do, await the outstanding replies first.
     crawler.senders.lock().unwrap().clear();
     _ = timeout(grace, crawler.supervisors.closed()).await;
 
+    // 2. Cancel the actors that are still running.
     drop(crawler.leases.close()); // Takes effect at once, and prevents restarts.
     crawler.leases.revoke_all(Duration::ZERO).await?;
     _ = timeout(PAUSE * 3, crawler.supervisors.closed()).await; // Lets them log.
+
+    // 3. The pool gets a second grace. A long parser shortens it by checking `work.is_cancelled()`.
     crawler.pool.shutdown(grace).await;
     Ok(())
 }
@@ -155,6 +188,9 @@ impl Crawler {
     }
 
     /// Returns the actor's reply, or `None` if the host has no actor, or the actor stopped without one.
+    ///
+    /// A restart loses the message in progress, so a bad message fails only once. An actor that blocks its thread may never
+    /// reply, so a real caller needs a timeout.
     async fn visit(&self, host: &str, page: Page) -> Option<Result<usize, PoolError>> {
         let (reply, response) = oneshot::channel();
         let sender = self.senders.lock().unwrap().get(host)?.clone();
