@@ -24,8 +24,8 @@ fn hidden_lines(page: &Source) -> Vec<String> {
 
 #[test]
 fn pages_have_no_hidden_lines() {
-    let of_backend = pages_in(&["grantors/postgres", "grantors/postgres/docs"]);
-    assert_none(documents().chain(of_backend).flat_map(|page| hidden_lines(&page)).collect());
+    let of_crates = pages_in(&["actors", "grantors/postgres", "grantors/postgres/docs"]);
+    assert_none(documents().chain(of_crates).flat_map(|page| hidden_lines(&page)).collect());
     let count = |text| hidden_lines(&Source::of("a.md", text)).len();
     assert_eq!(count("```rust,no_run\n# let a = 1;\n    #\n```\n```\n# }\n```"), 3);
     assert_eq!(count("```rust\n#[test]\n```\n# Heading\n```sh\n# Comment\n```"), 0);
@@ -43,7 +43,7 @@ fn misquoted(page: &str, program: &str) -> Vec<String> {
 fn the_page_on_actors_quotes_its_examples() {
     let page = include_str!("../../docs/actors.md");
     let crawler = include_str!("../../examples/crawler.rs");
-    let rooms = include_str!("../../examples/rooms.rs");
-    assert_none(misquoted(page, &[crawler, rooms].concat()));
+    let chat = include_str!("../../actors/examples/chat/main.rs");
+    assert_none(misquoted(page, &[crawler, chat].concat()));
     assert!(!misquoted(page, include_str!("../../examples/actors.rs")).is_empty());
 }

@@ -303,6 +303,9 @@ fn inline_links(text: &str) -> impl Iterator<Item = &str> {
 /// Returns whether a link of the repository leads to the same place as one of rustdoc, as `limits.md#x` does to
 /// `crate::docs::limits#x`, and `https://…/struct.Lease.html#method.renew` to `crate::Lease::renew`.
 fn is_same_place(link: &str, path: &str) -> bool {
+    if path == "https://docs.rs/leasehold-actors/latest/leasehold_actors/" {
+        return link.ends_with("actors/README.md");
+    }
     let link = link.replace("benches/README", "benchmarks");
     let link = link.replace(".md", "").replace(".html", "").replace("latest/leasehold/", "crate/");
     let words = |text: &str| -> Vec<String> {
