@@ -8,7 +8,7 @@
 //! - No note says that something is still to be done.
 //! - Public docs use standard terms, not paraphrases.
 //! - No example on a page has a line that rustdoc hides and GitHub shows.
-//! - Each public future of both crates has a "Cancel safety" section, or links to one.
+//! - Each public future of all three crates has a "Cancel safety" section, or links to one.
 //! - No new public name clashes with one of another module.
 //! - Each line of `tests/INVARIANTS.md` has a test.
 //! - Each test filter in `.ci` and `tools` matches the tests that it names, and no other module.
@@ -31,7 +31,7 @@ use std::sync::LazyLock;
 
 use orderings::results::{self, Results, Verdict};
 use orderings::sites;
-use sources::{Source, all, documents, pages, root};
+use sources::{Source, all, documents, manual, pages, root};
 use wording::PublicDocs;
 
 fn assert_none(mut problems: Vec<String>) {
@@ -205,7 +205,7 @@ fn leftovers(source: &Source) -> Vec<String> {
 
 #[test]
 fn nothing_is_left_for_later() {
-    let sources = all(&["src", "tests", "examples", "benches", "fuzz", "tools"])
+    let sources = all(&["src", "tests", "examples", "actors", "benches", "fuzz", "tools"])
         .into_iter()
         .chain(documents());
     assert_none(sources.flat_map(|source| leftovers(&source)).collect());
@@ -244,8 +244,8 @@ fn public_docs_use_standard_terms() {
 
 #[test]
 fn public_futures_document_their_cancel_safety() {
-    let backend = all(&["grantors/postgres/src"]);
-    assert_none(LIBRARY.iter().chain(&backend).flat_map(futures::undocumented).collect());
+    let other_crates = all(&["actors/src", "grantors/postgres/src"]);
+    assert_none(LIBRARY.iter().chain(&other_crates).flat_map(futures::undocumented).collect());
 
     let count = |text: &str| futures::undocumented(&Source::of("a.rs", text)).len();
     for item in [
@@ -265,7 +265,7 @@ fn paths_in(text: &str) -> impl Iterator<Item = &str> {
     let is_of_path = |c: char| c.is_ascii_alphanumeric() || "_-./*<>…".contains(c);
     let lines = text.lines().filter(|line| line.contains(".rs") || line.contains(".md"));
     let words = lines.flat_map(move |line| line.split(move |c| !is_of_path(c)));
-    let folders = ["src/", "tests/", "docs/", "examples/", "benches/", "fuzz/"];
+    let folders = ["src/", "tests/", "docs/", "examples/", "actors/", "benches/", "fuzz/"];
     words
         .map(|word| word.trim_start_matches("../").trim_end_matches('.'))
         .filter(move |word| folders.iter().any(|folder| word.starts_with(folder)))
@@ -335,13 +335,30 @@ fn dead_links(page: &Source, known: &Source) -> Vec<String> {
 #[test]
 fn links_work_on_github_and_in_rustdoc() {
     let known = Source::read("src/links.md");
-    assert_none(pages().iter().flat_map(|page| dead_links(page, &known)).collect());
+    assert_none(manual().flat_map(|page| dead_links(&page, &known)).collect());
     let page = |text: &str| dead_links(&Source::of("a.md", text), &known).len();
     let docs = "https://docs.rs/leasehold/latest/leasehold";
     assert_eq!(page("[a](#b), [c](https://d.e)\n[guide]: guide.md"), 0);
     assert_eq!(page("[a](crate::Lease), [b](limits.md)\n[guide]: limits.md\n[x]: guide.md"), 4);
     assert_eq!(page(&format!("[`renew`]: {docs}/struct.Lease.html#method.renew")), 0);
     assert_eq!(page(&format!("[`renew`]: {docs}/struct.Lease.html#method.release")), 1);
+}
+
+/// Returns the labels in `[text][label]` that a page does not define. `src/links.md` defines them only for rustdoc.
+fn undefined_links(page: &Source) -> Vec<String> {
+    let prose: String = page.text.split("```").step_by(2).collect();
+    let labels = prose.split("][").skip(1).filter_map(|rest| rest.split(']').next());
+    labels
+        .filter(|label| links_in(&page.text).all(|(name, _)| name != *label))
+        .map(|label| format!("{}: [{label}] is not defined", page.path))
+        .collect()
+}
+
+#[test]
+fn pages_define_their_links() {
+    assert_none(manual().flat_map(|page| undefined_links(&page)).collect());
+    let count = |text| undefined_links(&Source::of("a.md", text)).len();
+    assert_eq!(count("[a][guide], [b][limits]\n```\nc[0][1]\n```\n[guide]: guide.md"), 1);
 }
 
 /// Returns the anchors of a page's headings.

@@ -78,6 +78,11 @@ pub(crate) fn pages() -> Vec<Source> {
     pages
 }
 
+/// Returns the pages, and that of the benchmarks, which rustdoc shows too.
+pub(crate) fn manual() -> impl Iterator<Item = Source> {
+    pages().into_iter().chain([Source::read("benches/README.md")])
+}
+
 /// Returns the Markdown files in some folders.
 pub(crate) fn pages_in(folders: &[&str]) -> Vec<Source> {
     let list = |folder| fs::read_dir(root().join(folder)).expect("the pages are there");
