@@ -13,6 +13,7 @@
 //! - Each line of `tests/INVARIANTS.md` has a test.
 //! - Each test filter in `.ci` and `tools` matches the tests that it names, and no other module.
 //! - Files, invariants and models that documents and comments name exist. Links of pages work everywhere.
+//! - The manual links to the edge cases and the benchmarks, instead of naming their files.
 //!
 //! Each check is also given a text that it must refuse.
 
@@ -359,6 +360,27 @@ fn pages_define_their_links() {
     assert_none(manual().flat_map(|page| undefined_links(&page)).collect());
     let count = |text| undefined_links(&Source::of("a.md", text)).len();
     assert_eq!(count("[a][guide], [b][limits]\n```\nc[0][1]\n```\n[guide]: guide.md"), 1);
+}
+
+/// Returns the lines that name the edge cases or the benchmarks by their file, which a reader of rustdoc does not have.
+fn unlinked_pages(page: &Source) -> Vec<String> {
+    let names_file = |line: &str| line.contains("edges.md") || line.contains("benches/README.md");
+    let lines = page.text.lines().enumerate();
+    lines
+        .filter(|(_, line)| names_file(line) && links_in(line).next().is_none())
+        .map(|(at, _)| format!("{}:{}: link to [edges] or [results] instead", page.path, at + 1))
+        .collect()
+}
+
+#[test]
+fn edge_cases_and_benchmarks_are_linked_and_not_named() {
+    assert_none(manual().flat_map(|page| unlinked_pages(&page)).collect());
+    // The index of the manual says where its sources are.
+    let sources = LIBRARY.iter().filter(|source| source.path != "src/docs.rs");
+    assert_none(sources.flat_map(unlinked_pages).collect());
+    let count = |text| unlinked_pages(&Source::of("a.md", text)).len();
+    assert_eq!(count("See `docs/internals/edges.md`,\nand `benches/README.md`."), 2);
+    assert_eq!(count("See the [edges].\n[edges]: internals/edges.md"), 0);
 }
 
 /// Returns the anchors of a page's headings.
