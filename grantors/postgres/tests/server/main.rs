@@ -44,3 +44,5 @@ mod sweeps;
 #[cfg(feature = "rustls")]
 mod tls;
 mod upgrade;
+#[cfg(unix)]
+mod wallets;

@@ -1,0 +1,117 @@
+//! One process. It serves a line per TCP connection, and forwards those for wallets that run in another process.
+
+use std::io;
+use std::pin::pin;
+use std::time::Duration;
+
+use leasehold::grantor::Timing;
+use leasehold_actors::{Actors, CallError, Fatal};
+use leasehold_postgres::connect;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::wallet::{Message, TERM, Wallet, open_pool};
+
+const MAX_CONNECTIONS: usize = 500;
+const MAX_LINE: u64 = 1_000;
+/// How long a request waits for its wallet.
+const MAX_WAIT: Duration = Duration::from_secs(2);
+/// How long a client or another process has to send its line.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// Starts a forwarded line, which is not forwarded again. So no request circles while its wallet moves.
+const FORWARDED: char = '>';
+
+/// Serves until a signal stops it. The other processes must be able to reach `address`.
+pub(super) async fn run(url: &str, address: &str, promise: Duration) -> Result<(), Fatal> {
+    let leases = connect(url).name_space("wallets").timing(Timing::new(promise)?).migrate().await?;
+    let wallets = Actors::<Wallet>::builder("wallets", TERM)
+        .distributed(leases.clone(), address)
+        .on_failure(|failure| eprintln!("{failure}"))
+        .build(open_pool(url).await?);
+
+    let mut stop = pin!(stop_signal()?);
+    let listener = TcpListener::bind(address).await?;
+    let mut connections = JoinSet::new();
+    loop {
+        tokio::select! {
+            accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
+                Ok((stream, _)) => _ = connections.spawn(serve(wallets.clone(), stream)),
+                Err(error) => eprintln!("{error}"),
+            },
+            Some(_) = connections.join_next() => {}
+            () = &mut stop => break,
+        }
+    }
+
+    // Drain the requests first, as the shutdown rejects calls. Then flush the releases, so that nobody waits for a promise.
+    drop(listener);
+    connections.join_all().await;
+    let stopped = wallets.shutdown(TERM).await;
+    leases.close().await?;
+    Ok(stopped?)
+}
+
+async fn serve(wallets: Actors<Wallet>, mut stream: TcpStream) -> Result<(), Fatal> {
+    let request = read_line(&mut stream).await?;
+    let response =
+        respond(&wallets, &request).await.unwrap_or_else(|error| format!("error: {error}"));
+    Ok(stream.write_all(format!("{response}\n").as_bytes()).await?)
+}
+
+async fn respond(wallets: &Actors<Wallet>, request: &str) -> Result<String, Fatal> {
+    let (name, message) = parse(request.trim_start_matches(FORWARDED))?;
+    match wallets.call(name, message).max_wait(MAX_WAIT).await {
+        Ok(balance) => Ok(format!("ok {balance}")),
+        Err(CallError::Elsewhere { address, .. }) if !request.starts_with(FORWARDED) => {
+            ask(&address, &format!("{FORWARDED}{request}")).await
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn parse(request: &str) -> Result<(&str, Message), Fatal> {
+    match request.split_whitespace().collect::<Vec<_>>()[..] {
+        [name, "balance"] => Ok((name, Message::Balance)),
+        [name, "deposit", id, amount] => {
+            Ok((name, Message::Deposit { id: id.parse()?, amount: amount.parse()? }))
+        }
+        _ => Err("send `NAME balance` or `NAME deposit ID AMOUNT`".into()),
+    }
+}
+
+/// Sends a request to a process, and returns its response. After an error, the request may have taken effect.
+pub(super) async fn ask(address: &str, request: &str) -> Result<String, Fatal> {
+    let mut stream = timeout(READ_TIMEOUT, TcpStream::connect(address)).await??;
+    stream.write_all(format!("{request}\n").as_bytes()).await?;
+    read_line(&mut stream).await
+}
+
+/// Fails on a line that is cut off, which could otherwise pass for a smaller amount.
+async fn read_line(stream: &mut TcpStream) -> Result<String, Fatal> {
+    let mut line = String::new();
+    timeout(READ_TIMEOUT, BufReader::new(stream.take(MAX_LINE)).read_line(&mut line)).await??;
+    Ok(line.strip_suffix('\n').ok_or("the line is incomplete")?.to_owned())
+}
+
+/// Installs handlers for Ctrl-C and SIGTERM, and returns a future that waits for either.
+#[cfg(unix)]
+fn stop_signal() -> io::Result<impl Future<Output = ()>> {
+    use tokio::signal::unix::{SignalKind, signal};
+
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    })
+}
+
+#[cfg(windows)]
+fn stop_signal() -> io::Result<impl Future<Output = ()>> {
+    let mut interrupt = tokio::signal::windows::ctrl_c()?;
+    Ok(async move { _ = interrupt.recv().await })
+}
