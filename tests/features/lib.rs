@@ -3,6 +3,7 @@
 
 extern crate support;
 
+mod actors;
 mod attempts;
 mod host;
 mod paused;

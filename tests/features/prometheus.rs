@@ -52,7 +52,7 @@ fn assert_has_series_of(page: &str, text: &str) {
 }
 
 /// Returns the value of each series, with bucket bounds in one spelling. A reporter's sums are only estimates.
-fn values(text: &str) -> BTreeMap<String, f64> {
+pub(crate) fn values(text: &str) -> BTreeMap<String, f64> {
     let exact = samples(text).filter(|line| !line.contains("_sum{"));
     let pairs = exact.map(|line| line.rsplit_once(' ').unwrap());
     pairs.map(|(name, value)| (name.replace(".0\"", "\""), value.parse().unwrap())).collect()
