@@ -40,7 +40,9 @@ use std::time::{Duration, Instant};
 
 use leasehold::Fenced;
 use leasehold::table::TryAcquireError::{Closed, Full, Held};
-use leasehold::table::{Grant, HolderId, LeaseGuard, LeaseTable, Lost};
+use leasehold::table::{
+    Causes, EndCause, Grant, HolderId, LeaseGuard, LeaseTable, Lost, Subscription,
+};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -51,10 +53,12 @@ const TERM: Duration = Duration::from_millis(500);
 /// Must also cover a worker's startup, and the opening of all its partitions, including those that it gets later.
 const FIRST_TERM: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(10);
-/// The delay before a worker's first successor gets partitions. It doubles with each restart in a row.
+/// The delay before a worker's first successor starts. It doubles with each restart in a row.
 const BACKOFF: Duration = Duration::from_millis(100);
 /// A worker that has lasted this long ends a series of restarts.
 const STABLE: Duration = Duration::from_secs(60);
+/// How many revocations the supervisor can buffer between two polls.
+const REVOCATIONS: usize = 1024;
 
 struct Shared {
     table: LeaseTable<usize>,
@@ -71,7 +75,14 @@ struct Shared {
 impl Shared {
     fn new(partitions: usize) -> Self {
         let logs = (0..partitions).map(|_| Fenced::new(Vec::new())).collect();
-        Self { table: LeaseTable::new(), logs, stop: AtomicBool::new(false), max_restarts: 10 }
+        // The supervisor needs no other events, and reporting releases would slow them down.
+        let table = LeaseTable::builder().events(Causes::of(EndCause::Revoked));
+        let table = table.build().expect("the settings are valid");
+        Self { table, logs, stop: AtomicBool::new(false), max_restarts: 10 }
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.stop.load(Relaxed) || self.table.is_closed()
     }
 }
 
@@ -124,34 +135,45 @@ struct Worker {
     restarts: u32,
     /// The end of its backoff.
     ready_at: Instant,
+    /// The table has reported that one of its leases was revoked.
+    is_revoked: bool,
 }
 
 impl Worker {
     fn spawn(shared: Arc<Shared>) -> Self {
+        Self::spawn_at(shared, Instant::now(), 0)
+    }
+
+    fn spawn_at(shared: Arc<Shared>, ready_at: Instant, restarts: u32) -> Self {
         let id = HolderId::mint();
         // Unbounded: the full inbox of a hung worker would block the supervisor in `send`.
         let (sender, inbox) = mpsc::channel();
         thread::spawn(move || {
+            // Back off before the startup, so that it succeeds if an outage ends meanwhile.
+            while Instant::now() < ready_at {
+                if shared.is_stopping() {
+                    return;
+                }
+                thread::sleep(POLL);
+            }
             if let Err(error) = work(&shared, &inbox) {
                 eprintln!("worker {id} stopped: {error}");
             }
         });
-        Self { id, sender, grants: Vec::new(), restarts: 0, ready_at: Instant::now() }
+        Self { id, sender, grants: Vec::new(), restarts, ready_at, is_revoked: false }
     }
 
     /// Releases this worker's leases, and returns its successor, or `None` after too many restarts in a row.
     fn replace(&self, shared: &Arc<Shared>, now: Instant) -> Option<Self> {
-        let mut is_revoked = false;
+        let mut is_revoked = self.is_revoked;
         for grant in &self.grants {
-            // A revoked lease reports `GrantedAgain` once other code has acquired its key.
-            let state = shared.table.check(*grant);
-            is_revoked |= matches!(state, Err(Lost::Revoked | Lost::GrantedAgain { .. }));
+            // The event of a revocation may still be on its way.
+            is_revoked |= matches!(shared.table.check(*grant), Err(Lost::Revoked));
             _ = shared.table.release(*grant); // Never ends another holder's lease.
         }
         if is_revoked {
             // The worker has not failed, so this neither counts nor backs off.
-            let Self { restarts, ready_at, .. } = *self;
-            return Some(Self { restarts, ready_at, ..Self::spawn(shared.clone()) });
+            return Some(Self::spawn_at(shared.clone(), self.ready_at, self.restarts));
         }
         let restarts = if now < self.ready_at + STABLE { self.restarts } else { 0 };
         if restarts == shared.max_restarts {
@@ -159,7 +181,7 @@ impl Worker {
             return None;
         }
         let ready_at = now + BACKOFF * 2_u32.pow(restarts);
-        Some(Self { restarts: restarts + 1, ready_at, ..Self::spawn(shared.clone()) })
+        Some(Self::spawn_at(shared.clone(), ready_at, restarts + 1))
     }
 
     fn assign(&mut self, shared: &Shared, partition: usize) -> Result<(), Error> {
@@ -174,6 +196,19 @@ impl Worker {
     }
 }
 
+/// Marks the workers whose leases were revoked.
+///
+/// `check` is not enough: once other code has acquired the key, it returns `GrantedAgain` after a revocation and after a
+/// failure alike. If an event is dropped or late, its revocation counts as a failure, so the limit on restarts still holds.
+fn note_revocations(events: &mut Subscription<usize>, workers: &mut [Option<Worker>]) {
+    while let Some(event) = events.try_recv() {
+        for worker in workers.iter_mut().flatten() {
+            worker.is_revoked |=
+                event.cause == EndCause::Revoked && event.holder == Some(worker.id);
+        }
+    }
+}
+
 /// Polls the table, and assigns each partition that nobody holds.
 ///
 /// If that partition's worker has lost any lease, this first releases that worker's other leases and replaces it. A hang
@@ -185,9 +220,16 @@ impl Worker {
 /// other workers continue. Once none is left, this returns an error. A replacement after `Revoke::Now` does not count, and
 /// has no backoff.
 fn supervise(shared: &Arc<Shared>) -> Result<(), Error> {
+    let mut revocations = shared.table.subscribe(REVOCATIONS)?;
     let mut workers = Vec::from_iter((0..WORKERS).map(|_| Some(Worker::spawn(shared.clone()))));
-    while !shared.stop.load(Relaxed) && !shared.table.is_closed() {
-        for partition in (0..shared.logs.len()).filter(|key| shared.table.inspect(key).is_none()) {
+    while !shared.is_stopping() {
+        for partition in 0..shared.logs.len() {
+            let is_held = shared.table.inspect(&partition).is_some();
+            // After `inspect`, so that this finds the revocation that has freed the partition.
+            note_revocations(&mut revocations, &mut workers);
+            if is_held {
+                continue;
+            }
             let slot = &mut workers[partition % WORKERS];
             let Some(worker) = slot else { continue };
             if worker.grants.iter().any(|grant| shared.table.check(*grant).is_err()) {

@@ -125,17 +125,21 @@ impl Service {
     }
 }
 
+fn pause(table: &LeaseTable<usize>, partition: usize) -> LeaseGuard<'_, usize> {
+    loop {
+        _ = table.revoke(&partition, Revoke::Now);
+        // The supervisor can win this race.
+        if let Ok(lease) = table.try_acquire(&partition, HolderId::mint(), HOUR) {
+            return lease;
+        }
+    }
+}
+
 #[test]
 fn an_operator_can_hold_a_partition_and_return_it() {
     let service = Service::running();
     let table = &service.shared.table;
-    let lease = loop {
-        _ = table.revoke(&0, Revoke::Now);
-        // The supervisor can win this race.
-        if let Ok(lease) = table.try_acquire(&0, HolderId::mint(), HOUR) {
-            break lease;
-        }
-    };
+    let lease = pause(table, 0);
     service.expect_progress(1..PARTITIONS);
     lease.release().expect("the supervisor leaves this lease alone");
     service.expect_progress(0..PARTITIONS);
@@ -245,6 +249,47 @@ fn the_supervisor_backs_off_and_gives_up_only_on_the_worker_that_always_fails() 
 }
 
 #[test]
+fn a_successor_starts_only_after_its_backoff() {
+    let shared = new_shared();
+    let (has_started, starts) = mpsc::channel();
+    let startup = move || _ = has_started.send(Instant::now());
+    STARTUPS.lock().unwrap().push((shared.table.id(), Arc::new(startup)));
+    let mut worker = Worker::spawn(shared.clone());
+    starts.recv_timeout(TERM * 120).expect("the first worker starts");
+
+    worker.restarts = 3;
+    let successor = worker.replace(&shared, Instant::now()).unwrap();
+    let started_at = starts.recv_timeout(TERM * 120).expect("its successor starts");
+    assert!(started_at >= successor.ready_at, "it started before its backoff");
+}
+
+#[test]
+fn a_shutdown_does_not_wait_for_a_backoff() {
+    let shared = new_shared();
+    let worker = Worker::spawn(shared.clone());
+    drop((worker.replace(&shared, Instant::now() + HOUR), worker));
+    shared.stop.store(true, Relaxed);
+    wait_until("all threads have ended", || Arc::strong_count(&shared) == 1);
+}
+
+/// Other code gets the key after each failure, before the supervisor can see how the worker's lease has ended.
+#[test]
+fn the_limit_holds_if_other_code_acquires_the_key_of_a_failed_worker() {
+    let shared = Arc::new(Shared { max_restarts: 2, ..Shared::new(1) });
+    let table = &shared.table;
+    let mut slot = Some(Worker::spawn(shared.clone()));
+    for _ in 0..=shared.max_restarts {
+        let mut worker = slot.expect("the limit is not reached yet");
+        let failed = table.try_acquire(&0, worker.id, HOUR).unwrap().into_grant();
+        worker.grants.push(failed);
+        table.release(failed).unwrap();
+        let _other = table.try_acquire(&0, HolderId::mint(), HOUR).unwrap();
+        slot = worker.replace(&shared, Instant::now());
+    }
+    assert!(slot.is_none(), "the worker is restarted beyond the limit");
+}
+
+#[test]
 fn the_supervisor_fails_once_no_worker_is_left() {
     let shared = Arc::new(Shared { max_restarts: 1, ..Shared::new(1) });
     FAILS_TO_OPEN.lock().unwrap().push(shared.table.id());
@@ -258,6 +303,7 @@ fn a_revocation_neither_counts_nor_backs_off() {
     for is_paused in [false, true] {
         let shared = new_shared();
         let table = &shared.table;
+        let mut revocations = table.subscribe(REVOCATIONS).unwrap();
         let mut worker = Worker::spawn(shared.clone());
         worker.restarts = shared.max_restarts;
         let grant = |key| table.try_acquire(&key, worker.id, HOUR).unwrap().into_grant();
@@ -265,6 +311,11 @@ fn a_revocation_neither_counts_nor_backs_off() {
         table.revoke(&0, Revoke::Now).unwrap();
         let _pause = is_paused.then(|| table.try_acquire(&0, HolderId::mint(), HOUR).unwrap());
 
+        let mut workers = [Some(worker)];
+        if is_paused {
+            note_revocations(&mut revocations, &mut workers);
+        }
+        let worker = workers[0].as_ref().unwrap();
         let successor = worker.replace(&shared, Instant::now()).expect("the worker is replaced");
         assert_eq!((successor.restarts, successor.ready_at), (worker.restarts, worker.ready_at));
         assert!(table.inspect(&WORKERS).is_none());
@@ -277,6 +328,18 @@ fn there_can_be_more_revocations_than_restarts() {
     for _ in 0..=service.shared.max_restarts {
         _ = service.shared.table.revoke(&0, Revoke::Now);
         service.expect_progress([0, WORKERS]);
+    }
+    service.stop();
+}
+
+#[test]
+fn there_can_be_more_pauses_than_restarts() {
+    let service = Service::running();
+    for _ in 0..=service.shared.max_restarts {
+        let lease = pause(&service.shared.table, 0);
+        service.expect_progress([WORKERS]);
+        drop(lease);
+        service.expect_progress([0]);
     }
     service.stop();
 }
