@@ -122,6 +122,11 @@ pub(crate) trait Client<K>: Send + Sync {
     /// Notes, for the metrics, that the request of a message waits in the grantor's queue.
     fn queued(&self, _message: &Message<K>) {}
 
+    /// Returns whether a simulated process cannot reach the grantor about a message, as it is paused or partitioned.
+    fn is_silent(&self, _message: &Message<K>) -> bool {
+        false
+    }
+
     /// Renews the grant of a message at once: it was revoked or taken over, and the answer says so.
     fn renew_now(&self, message: &Message<K>);
 }

@@ -21,7 +21,9 @@
 //! 3. **Requests are idempotent.** A retried id finds its own grant, with the same token or a larger one. If it is
 //!    still waiting, it keeps its place in the queue, and the newest message gets the response.
 //! 4. **Tokens increase** with each grant of a resource, even across restarts and expiries.
-//! 5. **Waiters are served in FIFO order.** They stay queued at the grantor until they are granted or released.
+//! 5. **Waiters are served in FIFO order.** They stay queued at the grantor until they are granted or released, or
+//!    their process has gone silent. Drop the waiters of a silent process if you can: otherwise each is granted the
+//!    resource in its turn, and blocks it for a promise.
 //! 6. **A promise is kept.** Do not grant the resource to another request until the latest promise has elapsed or the
 //!    holder has released it. A revocation does not shorten a promise: reject renewals, and wait.
 //! 7. **A release affects only its own id**, whether granted or waiting. A second release does nothing, and a late
@@ -30,6 +32,10 @@
 //!
 //! If an [`Ask`] has to wait, call [`queued`](Ask::queued) for the metrics, and [`sending`](Ask::sending) before each
 //! statement that might grant it.
+//!
+//! A process is *silent* once your own heartbeat or poll for it has been missing for a promise. If you have none, use
+//! the retries: a client repeats a waiting [`Ask`] once per promise, so allow two. A dropped waiter that returns joins
+//! the end of the queue.
 //!
 //! # Values and listing
 //!

@@ -1,10 +1,13 @@
 //! A conformance test suite for implementations of [`Grantor`].
 //!
 //! It sends the requests that several processes would, and checks the responses and their timing. Each rule has its own
-//! test, which uses fresh keys, so you can reuse a database.
+//! test, which uses fresh keys, so you can reuse a database. A grantor may keep the waiters of silent processes, or
+//! [drop them](crate::grantor#the-rules): both pass.
 
 mod checks;
 mod probe;
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests;
 
 use core::fmt;
 use core::time::Duration;

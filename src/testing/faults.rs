@@ -278,6 +278,13 @@ impl<K: Send + Sync + 'static> Client<K> for Network<K> {
         }
     }
 
+    fn is_silent(&self, message: &Message<K>) -> bool {
+        let state = self.state.lock();
+        let trouble = state.trouble_of(message.id);
+        let is_gone = state.client.as_ref().is_some_and(|client| client.strong_count() == 0);
+        is_gone || state.is_paused || trouble.is_blocked || trouble.lose_requests >= 100
+    }
+
     fn renew_now(&self, message: &Message<K>) {
         let state = self.state.lock();
         let is_heard = !state.is_paused && !state.trouble_of(message.id).is_blocked;

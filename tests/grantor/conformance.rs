@@ -8,6 +8,9 @@ use leasehold::clock::ManualClock;
 use leasehold::grantor::{Grantor, Request, Timing};
 use leasehold::testing::conformance::{Broken, Conformance, Rule};
 use leasehold::testing::store::{Connection, Store};
+use leasehold::{AcquireError, Leases};
+
+use crate::support::Task;
 
 fn test(store: Store, clock: ManualClock, extend: fn(Connection) -> Connection) -> Vec<Broken> {
     let connections = store.clone();
@@ -84,4 +87,21 @@ fn each_broken_store_fails_by_the_rule_that_it_breaks() {
         assert!(broken.iter().any(|it| it.rule == rule), "{rule:?} was broken: {broken:#?}");
         println!("{rule:?}: {:?}", broken.iter().map(|it| it.rule).collect::<Vec<_>>());
     }
+}
+
+/// The holders' clock is not the store's, so they send no retries while its time passes.
+#[test]
+fn the_store_keeps_the_waiters_of_a_running_process_however_far_its_clock_jumps() {
+    let (clock, hour) = (ManualClock::new(), Duration::from_secs(3600));
+    let store = Store::<u64>::by_hand(clock.clone());
+    let leases = Leases::on(store.connect(Timing::new(hour).unwrap()));
+    let holder = leases.holder("ann", hour);
+    let _held = holder.acquire(1).wait().unwrap();
+    let _waiting = Task::waiting(leases.holder("bob", hour).acquire(1));
+    store.run();
+    clock.advance(hour * 10);
+    store.run();
+    let other = Leases::on(store.connect(Timing::new(hour).unwrap()));
+    let rejected = other.holder("carl", hour).acquire(1).if_free().wait();
+    assert_eq!(rejected.unwrap_err(), AcquireError::Held { by: Some("bob".into()) });
 }

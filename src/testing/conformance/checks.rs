@@ -154,6 +154,8 @@ fn keeps_promises<G: Grantor<String>>(bench: &Bench<'_, G>) -> Checked {
             format!("a grant was renewed in time, and the answer was {kept:?}")
         })?;
         promised_at = renewal.at.get();
+        // Retry as a client does, or a grantor may drop the waiter before it could be granted too early.
+        next.repeat();
     }
     bench.pass(keeps * 2);
     ensure_late(&next, (promised_at, keeps), "the last renewal")

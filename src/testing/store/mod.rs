@@ -5,6 +5,7 @@
 //! after it is released.
 
 mod pools;
+mod silence;
 
 use core::any::{Any, TypeId};
 use core::fmt;
@@ -26,6 +27,10 @@ use crate::sync::std_arc::{Arc, Weak};
 use crate::threads::shared_thread::{Job, JobId, SharedThread};
 
 /// An in-memory lease store that simulated processes share. Clones share the store.
+///
+/// A waiter loses its place if, at its turn, its process has been silent for a promise: dropped,
+/// [paused](super::cluster::Process::pause), or unable to send through its [faults](super::faults). If the process
+/// returns, it queues again. A running process keeps its places, however far the clock jumps.
 ///
 /// # Example
 ///
@@ -90,6 +95,14 @@ struct Row<K> {
 struct Waiting<K> {
     ask: Ask<K>,
     timing: Timing,
+    /// When the store first found its process silent, if it still was at the last check.
+    silent_since: Option<u64>,
+}
+
+impl<K> Waiting<K> {
+    fn new(ask: Ask<K>, timing: Timing) -> Self {
+        Self { ask, timing, silent_since: None }
+    }
 }
 
 struct Grant<K> {
@@ -152,13 +165,16 @@ impl<K: Key> Look<'_, K> {
         if is_over && !self.breaks(Rule::GrantsWhatExpired) {
             self.end(row);
         }
+        if row.grant.is_none() {
+            self.drop_silent_waiters(row);
+        }
         // A pool's request waits for more than this row: see `serve_pool`.
         if row.grant.is_none() && row.queue.front().is_none_or(|it| it.ask.pool().is_none()) {
             let next = match self.store.flaw {
                 Some(Rule::ServesInOrder) => row.queue.pop_back(),
                 _ => row.queue.pop_front(),
             };
-            if let Some(Waiting { ask, timing }) = next {
+            if let Some(Waiting { ask, timing, .. }) = next {
                 self.grant(row, ask, timing);
             }
         }
@@ -174,12 +190,12 @@ impl<K: Key> Look<'_, K> {
 
     /// Grants a resource that is free.
     fn grant(&mut self, row: &mut Row<K>, ask: Ask<K>, timing: Timing) {
-        self.grant_as(row, ask.message.key.clone(), None, Waiting { ask, timing });
+        self.grant_as(row, ask.message.key.clone(), None, Waiting::new(ask, timing));
     }
 
     /// Grants the resource with this key, which may be a slot of the request's pool.
     fn grant_as(&mut self, row: &mut Row<K>, key: Arc<K>, slot: Option<u16>, waiting: Waiting<K>) {
-        let Waiting { mut ask, timing } = waiting;
+        let Waiting { mut ask, timing, .. } = waiting;
         // The holder counts from here, and not from when it began to wait.
         ask.sending();
         *self.last_token += u64::from(!self.breaks(Rule::TokensRise) || *self.last_token == 0);
@@ -225,6 +241,7 @@ impl<K: Key> Look<'_, K> {
     /// Adds a request to the queue. Of repeated ones, the newest message gets the answer.
     fn enqueue(&mut self, row: &mut Row<K>, ask: Ask<K>, timing: Timing) {
         if let Some(waiting) = row.queue.iter_mut().find(|it| it.ask.id() == ask.id()) {
+            waiting.silent_since = None;
             // Dropped when the lock is free.
             let older = core::mem::replace(&mut waiting.ask, ask);
             return self.answers.push(Box::new(move || drop(older)));
@@ -236,7 +253,7 @@ impl<K: Key> Look<'_, K> {
         let mut message = ask.message.copy_for(ask.message.client.clone());
         message.needs_answer = false;
         self.answers.push(Box::new(move || message.queued()));
-        row.queue.push_back(Waiting { ask, timing });
+        row.queue.push_back(Waiting::new(ask, timing));
     }
 
     /// Handles a request for a resource: grants it, queues the request, or refuses it.
@@ -447,7 +464,10 @@ impl<K: Key> Shared<K> {
     /// Returns for how long there is nothing to do.
     fn run(&self) -> Duration {
         let next = self.with(|look, rows| {
-            rows.values_mut().for_each(|row| look.bring_up_to_date(row));
+            for row in rows.values_mut() {
+                look.note_silence(row);
+                look.bring_up_to_date(row);
+            }
             let is_stalled = |row: &Row<K>| row.grant.is_none() && !row.queue.is_empty();
             let gates = rows.iter().filter(|(_, row)| is_stalled(row)).map(|(key, _)| key.clone());
             gates.collect::<Vec<_>>().iter().for_each(|gate| look.serve_pool(rows, gate));

@@ -60,7 +60,7 @@ impl<K: Key> Look<'_, K> {
         let skips_gate = matches!(ask.pool(), Some(Pool::Permit { .. })) && !ask.queues();
         let is_open = row.grant.is_none() && row.queue.is_empty();
         let holder = row.grant.as_ref().filter(|_| !skips_gate).map(|grant| grant.holder.clone());
-        let waiting = Waiting { ask, timing };
+        let waiting = Waiting::new(ask, timing);
         let left =
             if is_open || skips_gate { self.try_pool(rows, gate, waiting) } else { Some(waiting) };
         match left {

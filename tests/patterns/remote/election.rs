@@ -61,6 +61,54 @@ fn a_crashed_leader_is_replaced_after_one_promise() {
 }
 
 #[test]
+fn standbys_that_have_crashed_do_not_delay_the_next_leader() {
+    let crashes: [fn(&Process); 3] = [
+        Process::pause,
+        |process| process.faults().set(Trouble::blocked()),
+        |process| process.faults().set(Trouble::none().lose_requests(100)),
+    ];
+    for crash in crashes {
+        let (cluster, [first, standbys @ .., last]) = cluster::<7>(0);
+        let campaign = |process| election(process).candidate("node", LONG).campaign(1);
+        let lead = now(campaign(&first)).unwrap();
+        let _crashed = standbys.each_ref().map(|it| Task::waiting(campaign(it)));
+        let mut next = Task::waiting(campaign(&last));
+        standbys.iter().for_each(crash);
+        cluster.pass(PROMISE + PROMISE / 10);
+        lead.resign().unwrap();
+        assert!(next.run().is_some_and(|lead| lead.is_ok()));
+    }
+}
+
+#[test]
+fn a_standby_keeps_its_place_unless_it_has_been_silent_for_a_promise_at_its_turn() {
+    for (pauses, keeps_place) in [
+        (&[PROMISE * 9 / 10][..], true),
+        (&[PROMISE * 3, Duration::ZERO], true),
+        (&[PROMISE * 3, PROMISE / 2], true),
+        (&[PROMISE * 11 / 10], false),
+    ] {
+        let (cluster, [one, two, three]) = cluster(0);
+        let campaign = |process| election(process).candidate("node", LONG).campaign(1);
+        let lead = now(campaign(&one)).unwrap();
+        let (mut paused, mut later) =
+            (Task::waiting(campaign(&two)), Task::waiting(campaign(&three)));
+        for &pause in pauses {
+            two.resume();
+            cluster.run();
+            two.pause();
+            cluster.pass(pause);
+        }
+        lead.resign().unwrap();
+        // If this one leads, it resigns at once.
+        assert_eq!(later.run().is_none(), keeps_place, "{pauses:?}");
+        two.resume();
+        cluster.pass(PROMISE / 10);
+        assert!(paused.run().is_some_and(|lead| lead.is_ok()), "{pauses:?}");
+    }
+}
+
+#[test]
 fn a_leader_revoked_by_another_process_wakes_and_can_still_proclaim() {
     let (cluster, [one, two]) = cluster(0);
     let mut lead = now(election(&one).candidate("ann", LONG).campaign(1)).unwrap();
