@@ -104,8 +104,10 @@ impl Visitor<Relay> for Watchdog {
     }
 
     fn wake_after(&self, ticks: u64, waker: Waker) {
-        // If the system refuses to start the thread, the next request for a lease reports that.
-        let _ = self.time.is_swept() || self.time.clone().start_sweeper().is_ok();
+        if !self.time.is_swept() {
+            // If the system refuses to start the thread, the next request for a lease reports that.
+            let _ = self.time.clone().start_sweeper();
+        }
         self.time.wake_at(self.now().saturating_add(ticks), waker);
     }
 

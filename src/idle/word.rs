@@ -8,6 +8,17 @@
 //! ```
 //!
 //! From any phase, the task's [`wait`](Word::wait) leads to `Waiting`, and its [`finish`](Word::finish) to `Running`.
+//!
+//! `docs/internals/idle.md` explains the protocol. Its terms are:
+//!
+//! | term | meaning |
+//! |---|---|
+//! | [relay](super::relay) | the waker that an event gets in place of the task's, and that owns this word |
+//! | [list](super::list) | passes relays to the sweeper |
+//! | probe | a wake-up without an event, which the task answers by polling its wait |
+//! | [line](mod@super::line) | the relays of one executor that the sweeper probes |
+//! | [pacer](super::batch) | a probed task that wakes a batch of others on its executor |
+//! | [strike](super::watchdog) | a visit of the sweeper that finds a woken task still unpolled |
 
 use super::activity::Activity;
 use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};

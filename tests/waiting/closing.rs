@@ -18,7 +18,9 @@ fn inv_40_closing_ends_all_requests() {
     watched(|| {
         on_both_tiers(|world| close_while_requests_wait(&world, false));
         let world = World::shared();
+        assert!(!world.table.is_closed());
         close_while_requests_wait(&world, true);
+        assert!(world.table.is_closed());
         let closed = Err(TryAcquireError::Closed);
         assert_eq!(world.table.try_acquire(&1, holder(9), TERM).map(drop), closed);
         assert_eq!(world.table.reacquire(&77, holder(9), TERM).map(drop), closed);

@@ -179,14 +179,19 @@ impl<K: Key, S: BuildHasher, C: Clock> SessionTable<K, S, C> {
             match self.sweep_some() {
                 Ok(swept) if swept.more => wait = ShortWait::default(),
                 Ok(_) => return,
-                Err(_)
-                    if self
-                        .is_swept_until(*began.get_or_insert_with(|| self.engine.clock.now())) =>
-                {
-                    return;
-                }
-                Err(_) if !is_nested && wait.try_pause() => {}
+                // Another sweep is under way.
                 Err(_) => {
+                    // Read the clock only once, so that later expiries cannot keep this call waiting.
+                    let began = *began.get_or_insert_with(|| self.engine.clock.now());
+                    if self.is_swept_until(began) {
+                        // Nothing that was due by then is left.
+                        return;
+                    }
+                    if !is_nested && wait.try_pause() {
+                        // That sweep may have finished during the pause.
+                        continue;
+                    }
+                    // It is stuck, or may be the caller. Publish the ends that it has staged, and scan for the rest.
                     self.engine.events.publish_staged(&self.engine.pin());
                     if !is_done() {
                         self.scan(&mut |_| ());
