@@ -220,7 +220,7 @@ mod tests {
         }
     }
 
-    /// These are the figures of `docs/shards.md`.
+    /// These are the figures of `docs/shards.md` and `Shards::even`.
     #[test]
     fn shares_are_nearly_equal() {
         for (shards, all, one_less) in [(100, (9, 11), (9, 15)), (1_000, (98, 102), (106, 120))] {
@@ -231,6 +231,32 @@ mod tests {
                 (least.into_iter().min(), most.into_iter().max()),
                 (Some(one_less.0), Some(one_less.1))
             );
+        }
+    }
+
+    /// These too. New members that join before `n` old ones leave have the places from `n` on.
+    #[test]
+    fn the_order_of_joins_changes_shares_and_moves() {
+        assert_eq!(shares(&plan(100, 10..20)), (7, 13));
+        assert_eq!(shares(&plan(1_000, 10..20)), (89, 116));
+        let moves_of_leave = |first: usize, lost: usize| {
+            let mut plan = Plan::even(64);
+            (first..first + 10).for_each(|place| drop(plan.take(place)));
+            plan.leave(first + lost).len()
+        };
+        let most_moves = |first| (0..10).map(|lost| moves_of_leave(first, lost)).max();
+        assert_eq!([0, 5].map(most_moves), [Some(7), Some(14)]);
+    }
+
+    /// The place of a crashed member is taken until its promise expires, so it restarts in another one.
+    #[test]
+    fn a_member_that_restarts_at_once_gets_few_of_its_shards_back() {
+        let before = plan(100, 0..10);
+        for crashed in 0..10 {
+            let after = plan(100, (0..=10).filter(|place| *place != crashed));
+            let own = (0..100).filter(|shard| before.owner(*shard) == Some(crashed));
+            let regained = own.filter(|shard| after.owner(*shard) == Some(10)).count();
+            assert!((1..=3).contains(&regained), "{regained}");
         }
     }
 }
