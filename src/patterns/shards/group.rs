@@ -13,6 +13,8 @@
 //! Steps 2 and 4 use the same lock, and the plan changes before step 1. So a member that is granted a shard by an old
 //! plan either has recorded its lease when the next owner looks, or finds the new plan and releases the shard.
 //!
+//! A former owner may itself still wait for the shard. The thread that changes the plan withdraws that request.
+//!
 //! Across processes, listings add the other members' places to the plan. A foreign next owner only queues: step 2 is
 //! done by the process that holds the shard, once its own plan agrees. So processes whose plans differ for a moment do
 //! not take shards from each other. The plan keeps its foreign places while listings fail.
@@ -22,11 +24,12 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::inbox::Inbox;
-use super::peers::{PLACES, Peers};
+use super::peers::{FIRST_PLACE_KEY, Peers};
 use super::plan::{Move, Plan, PlanKind};
+use super::requests::Requests;
 use crate::grantor::OpenError;
 use crate::id::Token;
-use crate::leases::{Connection, Holder, Lease, Leases, Reply, Watch};
+use crate::leases::{Connection, Lease, Leases, Reply, Watch};
 use crate::patterns::remote::{Listing, Sink};
 use crate::sync::Lock;
 use crate::sync::close_signal::CloseListener;
@@ -42,7 +45,7 @@ pub(super) struct Seat {
 
 struct Member {
     seat: Seat,
-    holder: Holder<u64>,
+    requests: Arc<Requests>,
     inbox: Arc<Inbox>,
 }
 
@@ -135,7 +138,7 @@ impl Group {
     /// Returns the lowest place from `least` on that no member has, and the key of its lease.
     pub(super) fn free_place(&self, least: usize) -> (usize, u64) {
         let place = self.state.lock().plan.free_place(least);
-        (place, PLACES + place as u64)
+        (place, FIRST_PLACE_KEY + place as u64)
     }
 
     /// Registers the lease on a place, so that [`close`](Self::close) releases it. The member may never be polled again,
@@ -161,11 +164,11 @@ impl Group {
         &self,
         place: usize,
         lease: &Lease<u64>,
-        holder: &Holder<u64>,
+        requests: &Arc<Requests>,
         inbox: &Arc<Inbox>,
     ) -> Seat {
         let seat = Seat { place, token: lease.token() };
-        let member = Member { seat, holder: holder.clone(), inbox: inbox.clone() };
+        let member = Member { seat, requests: requests.clone(), inbox: inbox.clone() };
         // A member that has the place by an earlier lease has lost it just now.
         let former = self.state.lock().members.get(&place).map(|member| member.seat);
         if let Some(former) = former.filter(|former| former.token < seat.token) {
@@ -357,11 +360,16 @@ impl State {
         for moved in moves {
             for place in [moved.from, moved.to].into_iter().flatten() {
                 let Some(member) = self.members.get(&place) else { continue };
-                let (inbox, holder) = (member.inbox.clone(), member.holder.clone());
-                let new = || Notice { inbox, holder, shards: Vec::new(), loses_any: false };
-                let notice = notices.entry(place).or_insert_with(new);
+                let notice = notices.entry(place).or_insert_with(|| Notice {
+                    inbox: member.inbox.clone(),
+                    requests: member.requests.clone(),
+                    shards: Vec::new(),
+                    lost: Vec::new(),
+                });
                 notice.shards.push(moved.shard as u64);
-                notice.loses_any |= moved.from == Some(place);
+                if moved.from == Some(place) {
+                    notice.lost.push(moved.shard as u64);
+                }
             }
         }
         notices.into_values().collect()
@@ -371,18 +379,19 @@ impl State {
 /// The shards that a member has to look at after a change of the plan.
 struct Notice {
     inbox: Arc<Inbox>,
-    holder: Holder<u64>,
+    requests: Arc<Requests>,
     shards: Vec<u64>,
-    loses_any: bool,
+    /// Those of them that move away from the member.
+    lost: Vec<u64>,
 }
 
 /// Notifies members that their shards have changed.
 #[inline]
 fn send(notices: Vec<Notice>) {
     // First, so that a member that hangs does not keep the next owners waiting: what its requests were granted is
-    // passed on. A member that runs repeats the requests for shards that are still its own.
-    for notice in notices.iter().filter(|notice| notice.loses_any) {
-        notice.holder.refuse_waiting();
+    // passed on. If a shard has moved back since, its notice makes the member request it again.
+    for notice in &notices {
+        notice.requests.withdraw(&notice.lost);
     }
     for notice in notices {
         notice.inbox.add(notice.shards);

@@ -14,6 +14,7 @@ use super::error::MemberError;
 use super::group::{Group, Seat};
 use super::inbox::Inbox;
 use super::peers::Peers;
+use super::requests::Requests;
 use crate::leases::{AcquireError, Ended, Holder, Lease};
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::weak_waker;
@@ -35,6 +36,7 @@ pub(super) struct Identity {
     pub(super) group: Arc<Group>,
     pub(super) holder: Holder<u64>,
     pub(super) inbox: Arc<Inbox>,
+    pub(super) requests: Arc<Requests>,
 }
 
 impl Identity {
@@ -102,7 +104,7 @@ impl Identity {
     /// Begins a membership with the lease on a place. The group removes the member when that lease is over.
     #[inline]
     fn begin(&self, place: usize, lease: Lease<u64>) -> Membership {
-        let seat = self.group.join(place, &lease, &self.holder, &self.inbox);
+        let seat = self.group.join(place, &lease, &self.requests, &self.inbox);
         let waker = weak_waker(Arc::downgrade(&self.group), move |group| group.leave(seat));
         let mut removal = lease.ended();
         if Pin::new(&mut removal).poll(&mut Context::from_waker(&waker)).is_ready() {

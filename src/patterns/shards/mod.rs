@@ -38,6 +38,7 @@ mod member;
 mod membership;
 mod peers;
 mod plan;
+mod requests;
 
 use core::fmt;
 use core::hash::{Hash, Hasher};
@@ -168,7 +169,8 @@ impl Shards {
     /// member. The even plan moves some more while several members are missing. All processes must use the same plan.
     ///
     /// With the default plan, ten members get 9 to 11 of 100 shards each, and 9 to 15 after losing one. Of 1,000 shards
-    /// they get 98 to 102, and then 106 to 120.
+    /// they get 98 to 102, and then 106 to 120. The [order of joins](crate::docs::shards#rebalancing) matters: ten that
+    /// start before their ten predecessors leave get 7 to 13 of 100, and 89 to 116 of 1,000.
     ///
     /// # Panics
     ///

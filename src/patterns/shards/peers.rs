@@ -16,8 +16,8 @@ use crate::leases::{Connection, Grants, Query, Reply, Scope};
 use crate::patterns::remote::{Poller, Sink};
 use crate::sync::std_arc::{Arc, Weak};
 
-/// The keys of memberships begin here, and those of shards at zero.
-pub(super) const PLACES: u64 = 1 << 32;
+/// The key of the lease on place 0, which the other places follow. A shard's key is its number, which is lower.
+pub(super) const FIRST_PLACE_KEY: u64 = 1 << 32;
 
 pub(super) struct Peers {
     pub(super) scope: Scope<u64>,
@@ -35,11 +35,12 @@ impl Peers {
         sink: Weak<dyn Sink>,
     ) -> Self {
         let stem = prefix.clone();
-        let scope =
-            Scope::new(connection.clone(), move |key: &u64| match key.checked_sub(PLACES) {
+        let scope = Scope::new(connection.clone(), move |key: &u64| {
+            match key.checked_sub(FIRST_PLACE_KEY) {
                 Some(place) => format!("{stem}member/{place}"),
                 None => format!("{stem}{key}-of-{count}"),
-            });
+            }
+        });
         let poller = Poller::new(connection, Query::Prefix(format!("{prefix}member/")), sink);
         Self { scope, poller, prefix, count }
     }

@@ -77,6 +77,16 @@ impl Worker {
 
     fn step(&mut self) {
         self.held.retain_mut(|shard| shard.renew().is_ok());
+        self.receive();
+    }
+
+    /// Like `step`, but keeps a revoked shard for its whole drain limit.
+    fn step_until_lost(&mut self) {
+        self.held.retain_mut(|shard| shard.renew().is_ok() || shard.check().is_ok());
+        self.receive();
+    }
+
+    fn receive(&mut self) {
         self.held.extend(iter::from_fn(|| Task::new(self.member.recv_async()).poll()?));
     }
 

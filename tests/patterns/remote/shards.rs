@@ -1,5 +1,7 @@
 //! Shards across processes.
 
+use std::collections::HashSet;
+
 use leasehold::shards::MemberError;
 use leasehold::testing::faults::Trouble;
 use leasehold::{Cause, OpenError};
@@ -145,4 +147,56 @@ fn closing_hands_the_shards_over_even_if_the_member_is_never_polled_again() {
         assert_eq!(work(&cluster, [&mut next], SECOND), [4]);
         assert!(now(idle.member.recv_async()).is_none() && idle.member.error().is_none());
     }
+}
+
+/// Adds a member every second, while workers keep a revoked shard for `drain`. Returns the number of requests, without
+/// their retries.
+fn requests_while_growing(count: u64, members: usize, drain: Duration) -> usize {
+    let step = if drain.is_zero() { Worker::step } else { Worker::step_until_lost };
+    let (cluster, set_filter) = filtered();
+    let ids = Arc::new(Mutex::new(HashSet::new()));
+    let seen = ids.clone();
+    set_filter(Box::new(move |request| {
+        if let Request::Ask(ask) = &request {
+            seen.lock().unwrap().insert(ask.id());
+        }
+        Some(request)
+    }));
+    let processes = Vec::from_iter((0..members).map(|_| cluster.process()));
+    let mut workers = Vec::new();
+    for second in 0..members + drain.as_secs() as usize + 10 {
+        if let Some(process) = processes.get(second) {
+            let member =
+                shards(process, count).member("node", PROMISE).drain_limit(drain.max(SECOND));
+            workers.push(Worker { member, held: Vec::new() });
+        }
+        for _ in 0..4 {
+            workers.iter_mut().for_each(step);
+            cluster.pass(SECOND / 4);
+        }
+    }
+    let held: usize = workers.iter().map(|worker| worker.valid().len()).sum();
+    assert_eq!(held as u64, count);
+    ids.lock().unwrap().len()
+}
+
+#[test]
+fn a_group_that_grows_during_a_drain_does_not_repeat_its_requests() {
+    let without = requests_while_growing(200, 16, Duration::ZERO);
+    let with_drain = requests_while_growing(200, 16, SECOND * 20);
+    assert!(with_drain <= without, "{with_drain} requests, and {without} without a drain");
+}
+
+#[test]
+fn a_hung_member_delays_no_next_owner() {
+    let (cluster, processes) = cluster(0);
+    let [mut first, mut hung, mut next] = processes
+        .each_ref()
+        .map(|it| Worker { member: shards(it, 12).even().member("node", LONG), held: Vec::new() });
+    first.step();
+    // It queues for six shards, and two of these then go to the next member.
+    hung.step();
+    assert_eq!(work(&cluster, [&mut next], SECOND), [0]);
+    assert_eq!(work(&cluster, [&mut first, &mut next], SECOND), [4, 4]);
+    assert_eq!(work(&cluster, [&mut hung], MOMENT), [4]);
 }

@@ -144,6 +144,38 @@ fn a_member_that_is_dropped_ends_no_lease_and_its_shards_move_when_asked() {
 }
 
 #[test]
+fn the_shards_of_the_last_member_are_revoked_only_by_close() {
+    let group = Group::new(6);
+    let (members, mut mine) = group.members(1);
+    drop(members);
+    for _ in 0..6 {
+        group.world.jump(TERM / 3);
+        assert!(mine[0].values_mut().all(|shard| shard.renew().is_ok()));
+    }
+    drop(group.shards.close());
+    assert_eq!(asked(&mut mine[0]), 6);
+}
+
+#[test]
+fn a_hung_member_delays_no_next_owner() {
+    let group = Group::new(60);
+    let (mut members, mut mine) = group.members(1);
+    let (mut hung, mut next, mut its) = (group.member(1), group.member(2), Mine::new());
+    assert_eq!(receive(&mut hung, &mut Mine::new()) + receive(&mut next, &mut its), 0);
+    mine[0].retain(|_, shard| shard.renew().is_ok());
+    assert_eq!(receive(&mut members[0], &mut mine[0]), 0);
+    assert_eq!(receive(&mut next, &mut its), Group::new(60).members(3).1[2].len());
+}
+
+#[test]
+fn a_member_has_the_name_under_which_it_owns_shards() {
+    let group = Group::new(1);
+    let (members, _mine) = group.members(1);
+    assert_eq!(members[0].name(), "node 0");
+    assert_eq!(group.shards.owner(0).wait().unwrap().as_deref(), Some("node 0"));
+}
+
+#[test]
 fn a_member_that_is_ended_loses_all_at_once() {
     let group = Group::new(6);
     let (mut members, mut mine) = group.members(2);
@@ -292,4 +324,33 @@ fn a_shard_that_fails_at_once_does_not_starve_other_tasks() {
         }
     });
     assert_eq!(task.run(), Some(()));
+}
+
+#[test]
+fn a_member_that_loses_a_shard_while_it_requests_it_still_gets_the_others() {
+    let pause = Arc::new(Mutex::new(None::<Pause>));
+    let at_last_shard = pause.clone();
+    let table = on_clock(ManualClock::new()).shards(1).hasher(AnyHash::new(move |key| {
+        let pause = at_last_shard.lock().unwrap().take_if(|_| key == 5);
+        pause.into_iter().for_each(|pause| pause());
+        mix(key)
+    }));
+    let table = table.sweep_by_hand().build().unwrap();
+    let shards = Shards::with_leases(6, table.clone().into()).even();
+    let [mut first, mut late, mut next] =
+        ["first", "late", "next"].map(|it| shards.member(it, TERM));
+    let [mut all, mut of_late, mut of_next] = [(); 3].map(|()| Mine::new());
+    assert_eq!(receive(&mut first, &mut all), 6);
+    // The late member has queued for shards 3 and 4. As it requests shard 5, that moves on to the next member.
+    let (has_joined, joined) = std::sync::mpsc::channel();
+    *pause.lock().unwrap() = Some(Box::new(move || {
+        assert_eq!(receive(&mut next, &mut Mine::new()), 0);
+        has_joined.send(next).unwrap();
+    }));
+    assert_eq!(receive(&mut late, &mut of_late), 0);
+    let mut next = joined.try_recv().expect("it has paused");
+    all.retain(|_, shard| shard.renew().is_ok());
+    assert_eq!(receive(&mut next, &mut of_next), 2);
+    assert_eq!(receive(&mut late, &mut of_late), 2);
+    assert!(of_next.contains_key(&5));
 }
