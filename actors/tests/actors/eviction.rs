@@ -75,6 +75,17 @@ fn a_busy_actor_is_not_evicted() {
     });
 }
 
+#[test]
+fn an_actor_with_an_unread_message_is_not_evicted() {
+    paused(async {
+        let actors = build(builder().max_actors(1));
+        actors.call("a", Act::Nothing).await.unwrap();
+        let unread = actors.call("a", Act::Nothing);
+        assert_matches!(actors.call("b", Act::Nothing).await, Err(CallError::TooManyActors));
+        assert_matches!(unread.await, Ok(2));
+    });
+}
+
 /// Starts `victim`, whose `on_stop` takes ten seconds.
 async fn start_a_slow_victim(actors: &Actors<Probe>) {
     actors.shared().script("victim", Step::Stop, Act::Wait(secs(10)));
@@ -110,6 +121,24 @@ fn a_message_to_an_evicted_instance_evicts_another_one() {
         assert_matches!(newcomer.await, Ok(1));
         assert_eq!(actors.shared().events("other"), [Event::Start, Event::Stop(Evicted)]);
         assert_eq!(actors.stats().running, 2);
+    });
+}
+
+#[test]
+fn the_successor_of_a_victim_starts_after_the_key_that_has_evicted_it() {
+    paused(async {
+        let actors = build(builder().max_actors(2));
+        start_a_slow_victim(&actors).await;
+        actors.shared().script("other", Step::Stop, Act::Wait(secs(20)));
+        actors.call("other", Act::Nothing).await.unwrap();
+
+        let origin = Instant::now();
+        let newcomer = actors.call("new", Act::Nothing);
+        let returner = actors.call("victim", Act::Nothing);
+        assert_matches!(newcomer.await, Ok(1));
+        assert_eq!(origin.elapsed(), secs(10));
+        assert_matches!(returner.await, Ok(2));
+        assert_eq!(origin.elapsed(), secs(20));
     });
 }
 

@@ -23,11 +23,13 @@ fn a_hang_ends_under_a_key_that_is_normalised() {
 #[test]
 fn all_spellings_of_a_normalised_key_reach_one_actor() {
     paused(async {
-        let actors = probes();
+        // No spelling needs a place of its own.
+        let actors = build(builder().max_actors(1));
         for (count, key) in (1..).zip(["Ann", "ann", "ANN", "Ann"]) {
             assert_eq!(actors.call(key, Act::Nothing).await.unwrap(), count);
         }
         assert_eq!(actors.keys(), [Name::of("ann")]);
+        assert_eq!((actors.stats().starts, actors.stats().evictions), (1, 0));
     });
 }
 

@@ -49,8 +49,8 @@ fn healthy_actors_keep_their_state_while_the_only_worker_blocks() {
     assert_eq!((actors.stats().starts, actors.stats().failures), (51, 1));
 }
 
-#[test]
-fn an_actor_that_has_yielded_goes_on_while_its_worker_blocks() {
+/// Lets an actor yield to another one, which blocks their worker. A second worker becomes free after `stall`.
+fn assert_a_yielded_actor_goes_on(stall: Duration) {
     let threads = Threads::new(2);
     let (actors, clock) = set_on(&threads);
     let spare = threads.occupy_a_worker();
@@ -67,10 +67,20 @@ fn an_actor_that_has_yielded_goes_on_while_its_worker_blocks() {
     gate.wait_for_arrival();
     assert!(actors.shared().notes("a").len() < 1_000, "the actor has never yielded");
 
-    clock.pass(3 * TERM);
+    clock.pass(stall);
     spare.open();
     assert_matches!(threads.wait(last), Ok(1_002));
     gate.open();
+}
+
+#[test]
+fn an_actor_that_has_yielded_keeps_its_state_while_its_worker_blocks_for_three_terms() {
+    assert_a_yielded_actor_goes_on(3 * TERM);
+}
+
+#[test]
+fn an_actor_that_has_used_up_its_budget_goes_on_before_its_blocker_expires() {
+    assert_a_yielded_actor_goes_on(Duration::ZERO);
 }
 
 #[test]
@@ -146,6 +156,20 @@ fn a_handler_that_blocks_its_thread_is_replaced_meanwhile() {
 }
 
 #[test]
+fn a_shutdown_ends_the_lease_of_a_handler_that_blocks_its_thread() {
+    let threads = Threads::new(1);
+    let (actors, clock) = set_on(&threads);
+    let gate = Gate::default();
+    let blocked = actors.call("a", Act::Block(gate.clone()));
+    gate.wait_for_arrival();
+
+    threads.wait(actors.shutdown(Duration::ZERO)).unwrap_err();
+    assert_matches!(threads.wait(blocked), Err(CallError::Failed(FailureKind::Cancelled)));
+    assert_eq!(clock.leases.holdings(), []);
+    gate.open();
+}
+
+#[test]
 fn the_supervisor_goes_on_when_it_has_yielded_and_its_worker_blocks() {
     let threads = Threads::new(2);
     let clock = LeaseClock::new();
@@ -169,7 +193,9 @@ fn the_supervisor_goes_on_when_it_has_yielded_and_its_worker_blocks() {
 
     let spare = threads.occupy_a_worker();
     let busy = threads.occupy_a_worker();
-    clock.pass(3 * TERM);
+    // An expiry would also make the supervisor relieve mailboxes, for which it wakes itself.
+    let _revoked = clock.leases.revoke_all(Duration::ZERO);
+    clock.pass(TERM / 2);
     busy.open();
     gate.wait_for_arrival();
     spare.open();

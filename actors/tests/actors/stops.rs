@@ -152,6 +152,18 @@ fn call_if_running_during_on_stop_starts_no_successor() {
 }
 
 #[test]
+fn call_if_running_behind_a_stop_does_not_wait_for_a_successor() {
+    paused(async {
+        let actors = with_a_stopping_actor().await;
+        actors.send("a", Act::Nothing).unwrap();
+        assert_matches!(
+            actors.call_if_running("a", Act::Nothing).await,
+            Err(CallError::NotRunning)
+        );
+    });
+}
+
+#[test]
 fn call_if_running_behind_the_last_message_of_an_instance_starts_no_successor() {
     paused(async {
         for last in [Act::Stop, Act::Fail, Act::Panic, Act::Hang] {
