@@ -92,7 +92,7 @@ impl<M, R> Future for Call<M, R> {
             // Yield now and then, or a caller that retries at once would keep the actor from running.
             ready!(poll_budget(cx));
         }
-        if let Poll::Ready(outcome) = self.letter.poll_outcome(cx.waker()) {
+        if let Poll::Ready(outcome) = Letter::poll_outcome(&mut self.letter, cx.waker()) {
             self.mailbox = None;
             return Poll::Ready(outcome);
         }

@@ -141,13 +141,24 @@ impl<A: Actor> Context<A> {
         self.state.lock().plan.wants_stop = true;
     }
 
-    /// Ends a step: checks the lease, and keeps it until the next step.
-    pub(crate) fn rest(&self) -> Result<Plan, Lost> {
-        let mut state = self.state.lock();
+    /// Starts the term of a step.
+    pub(crate) fn begin_step(&mut self) -> Result<(), Lost> {
+        self.state.get_mut().lease.renew()?;
+        Ok(())
+    }
+
+    /// Checks the lease after a step, and keeps it until the next one.
+    pub(crate) fn end_step(&mut self) -> Result<(), Lost> {
+        let state = self.state.get_mut();
         // A wait that was leaked must not extend later steps.
         state.waits.clear();
         state.lease.renew_for(self.actors.set.settings.rest_limit())?;
-        Ok(state.plan)
+        Ok(())
+    }
+
+    /// Returns what the steps have asked for. Between steps the context has one owner, so this takes no lock.
+    pub(crate) fn plan(&mut self) -> Plan {
+        self.state.get_mut().plan
     }
 }
 

@@ -65,10 +65,20 @@ impl<A: Actor> Inbox<A> {
                 request.letters_ahead -= 1;
             }
         }
-        if self.rest.is_empty() {
+        if self.rest.is_empty() && self.rest.capacity() > SPARE_CAPACITY {
             self.rest.shrink_to(SPARE_CAPACITY);
         }
         letter
+    }
+
+    /// Undoes the removal of the oldest letter.
+    pub(crate) fn put_back(&mut self, letter: SharedLetter<A>) {
+        if let Some(second) = self.first.replace(letter) {
+            self.rest.push_front(second);
+        }
+        for request in &mut self.stop_requests {
+            request.letters_ahead += 1;
+        }
     }
 
     /// Removes up to `count` of the oldest letters.

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tracing::{Instrument, Span};
 
 use crate::actor::{Actor, Handler};
-use crate::context::{Context, Plan};
+use crate::context::Context;
 use crate::error::CallError;
 use crate::failure::FailureKind;
 use crate::stats::Counters;
@@ -42,6 +42,13 @@ struct State<M, R> {
     caller: Option<Waker>,
 }
 
+impl<M, R> State<M, R> {
+    fn take_outcome(&mut self) -> Option<Result<R, CallError>> {
+        self.is_complete
+            .then(|| self.outcome.take().expect("a call was polled after it had completed"))
+    }
+}
+
 impl<M, R> Letter<M, R> {
     pub(crate) fn new(kind: Kind, message: M) -> Arc<Self> {
         let state = State {
@@ -63,11 +70,18 @@ impl<M, R> Letter<M, R> {
         self.state.lock().message.take()
     }
 
-    pub(crate) fn poll_outcome(&self, caller: &Waker) -> Poll<Result<R, CallError>> {
-        let mut state = self.state.lock();
-        if state.is_complete {
-            let outcome = state.outcome.take();
-            return Poll::Ready(outcome.expect("a call was polled after it had completed"));
+    pub(crate) fn poll_outcome(this: &mut Arc<Self>, caller: &Waker) -> Poll<Result<R, CallError>> {
+        // The actor has usually dropped a complete letter before the caller runs, which then needs no lock.
+        if Arc::strong_count(this) == 1 {
+            if let Some(outcome) =
+                Arc::get_mut(this).and_then(|it| it.state.get_mut().take_outcome())
+            {
+                return Poll::Ready(outcome);
+            }
+        }
+        let mut state = this.state.lock();
+        if let Some(outcome) = state.take_outcome() {
+            return Poll::Ready(outcome);
         }
         let former = state.caller.replace(caller.clone());
         // The former waker may own a task, so drop it outside the lock.
@@ -124,8 +138,8 @@ pub(crate) trait AnyLetter<A: Actor>: Send + Sync {
     fn deliver<'a>(
         &'a self,
         actor: &'a mut A,
-        cx: &'a Context<A>,
-    ) -> BoxFuture<'a, Result<Plan, FailureKind>>;
+        cx: &'a mut Context<A>,
+    ) -> BoxFuture<'a, Result<(), FailureKind>>;
 
     /// Gives the caller the outcome of [`deliver`](Self::deliver).
     fn reply(&self);
@@ -148,21 +162,21 @@ impl<A: Handler<M>, M: Send + 'static> AnyLetter<A> for Letter<M, A::Reply> {
     fn deliver<'a>(
         &'a self,
         actor: &'a mut A,
-        cx: &'a Context<A>,
-    ) -> BoxFuture<'a, Result<Plan, FailureKind>> {
+        cx: &'a mut Context<A>,
+    ) -> BoxFuture<'a, Result<(), FailureKind>> {
         Box::pin(async move {
             let Some(message) = self.begin(&cx.actors().set.counters) else {
-                return Ok(cx.rest()?);
+                return Ok(cx.end_step()?);
             };
             let reply = actor.handle(cx, message).instrument(self.span.clone()).await?;
             if self.kind == Kind::Send {
                 // Drop it within the term, in case its destructor hangs.
                 drop(reply);
-                return Ok(cx.rest()?);
+                return Ok(cx.end_step()?);
             }
-            let plan = cx.rest()?;
+            cx.end_step()?;
             self.keep_reply(reply);
-            Ok(plan)
+            Ok(())
         })
     }
 

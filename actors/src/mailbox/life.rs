@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::letter::SharedLetter;
 use crate::actor::{Actor, StopReason};
 use crate::capacity::Place;
-use crate::context::{Context, Plan};
+use crate::context::Context;
 use crate::failure::Step;
 
 pub(crate) struct Life<A: Actor> {
@@ -27,6 +27,8 @@ pub(crate) struct Life<A: Actor> {
     pub(crate) token: Option<Token>,
     /// Cancels the task that has claimed the mailbox.
     pub(crate) task: Option<AbortHandle>,
+    /// Wakes that task. It is stored once, when the instance first falls asleep.
+    pub(crate) waker: Option<Waker>,
 }
 
 /// The [states](super#states) of a mailbox.
@@ -40,7 +42,7 @@ pub(crate) enum Activity<A: Actor> {
     /// A task has the instance, or starts it.
     Running,
     /// The instance has no work.
-    Asleep { parked: Box<Instance<A>>, waker: Waker },
+    Asleep { parked: Box<Instance<A>> },
 }
 
 /// An actor and its lease.
@@ -48,8 +50,6 @@ pub(crate) struct Instance<A: Actor> {
     /// It comes first, so that it is dropped before the lease is released.
     pub(crate) actor: A,
     pub(crate) cx: Context<A>,
-    /// A copy of the context's plan as of the last step, which needs no lock.
-    pub(crate) plan: Plan,
 }
 
 impl<A: Actor> Life<A> {
@@ -63,6 +63,7 @@ impl<A: Actor> Life<A> {
             place: None,
             token: None,
             task: None,
+            waker: None,
         }
     }
 
@@ -70,10 +71,10 @@ impl<A: Actor> Life<A> {
         matches!(self.activity, Activity::Due { .. })
     }
 
-    pub(crate) fn parked(&self) -> Option<&Instance<A>> {
-        match &self.activity {
-            Activity::Due { parked, .. } => parked.as_deref(),
-            Activity::Asleep { parked, .. } => Some(parked),
+    pub(crate) fn parked(&mut self) -> Option<&mut Instance<A>> {
+        match &mut self.activity {
+            Activity::Due { parked, .. } => parked.as_deref_mut(),
+            Activity::Asleep { parked } => Some(parked),
             Activity::Running => None,
         }
     }
@@ -82,7 +83,7 @@ impl<A: Actor> Life<A> {
     pub(crate) fn unpark(&mut self) -> Option<Box<Instance<A>>> {
         match mem::replace(&mut self.activity, Activity::Running) {
             Activity::Due { parked, .. } => parked,
-            Activity::Asleep { parked, .. } => Some(parked),
+            Activity::Asleep { parked } => Some(parked),
             Activity::Running => None,
         }
     }

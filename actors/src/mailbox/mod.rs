@@ -37,16 +37,14 @@
 //! # Locks
 //!
 //! A mailbox can be locked under its stripe of the directory, but not the other way round. Its lock is never held while
-//! the user's code runs: a step, a hook, a waker or a destructor. So a transition returns a [`Nudge`], which the caller
-//! carries out after it has unlocked.
+//! the user's code runs: a step, a hook, a caller's waker or a destructor. A spawn can run such code, as a runtime that
+//! shuts down drops the new task at once. So a transition only asks for one, with a [`Nudge`].
 
 pub(crate) mod inbox;
 pub(crate) mod letter;
 pub(crate) mod life;
 
-use std::mem;
 use std::sync::Arc;
-use std::task::Waker;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -111,7 +109,6 @@ pub(crate) struct Epoch(u64);
 #[must_use]
 pub(crate) enum Nudge {
     None,
-    Wake(Waker),
     /// Spawn a task, which tries to claim the mailbox in this epoch.
     Spawn(Epoch),
 }
@@ -148,17 +145,16 @@ impl<A: Actor> State<A> {
 
     /// Makes the instance notice new work. If it has been due for `patience` already, this relieves it.
     pub(crate) fn wake(&mut self, now: Instant, patience: Duration) -> Nudge {
-        match mem::replace(&mut self.life.activity, Activity::Running) {
-            Activity::Asleep { parked, waker } => {
-                self.life.activity = Activity::Due { since: now, parked: Some(parked) };
-                Nudge::Wake(waker)
+        match self.life.activity {
+            Activity::Asleep { .. } => {
+                self.life.activity = Activity::Due { since: now, parked: self.life.unpark() };
+                // This is tokio's waker, which runs no code of the user. So it needs no clone to leave the lock.
+                self.life.waker.as_ref().expect("a sleeping task has left it").wake_by_ref();
+                Nudge::None
             }
-            Activity::Due { since, parked } => {
-                self.life.activity = Activity::Due { since, parked };
-                if now - since >= patience { self.relieve(now) } else { Nudge::None }
-            }
-            // The task checks for work after its step.
-            Activity::Running => Nudge::None,
+            Activity::Due { since, .. } if now - since >= patience => self.relieve(now),
+            // The task checks for work when it runs, and after each step.
+            Activity::Due { .. } | Activity::Running => Nudge::None,
         }
     }
 
@@ -174,11 +170,11 @@ impl<A: Actor> State<A> {
     }
 
     /// Returns `None` unless the instance is idle.
-    pub(crate) fn eviction_rank(&self) -> Option<EvictionRank> {
+    pub(crate) fn eviction_rank(&mut self) -> Option<EvictionRank> {
         if self.inbox.has_letter() || self.will_stop() {
             return None;
         }
-        let has_timer = self.life.parked()?.plan.timer.is_some();
+        let has_timer = self.life.parked()?.cx.plan().timer.is_some();
         Some(EvictionRank { has_timer, last_arrival: self.last_arrival })
     }
 

@@ -98,7 +98,6 @@ impl<A: Actor> Set<A> {
     pub(crate) fn nudge(self: &Arc<Self>, mailbox: &Arc<Mailbox<A>>, nudge: Nudge) {
         match nudge {
             Nudge::None => {}
-            Nudge::Wake(waker) => waker.wake(),
             Nudge::Spawn(epoch) => Task::spawn(self, mailbox, epoch),
         }
     }

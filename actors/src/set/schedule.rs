@@ -14,6 +14,7 @@ use crate::failure::Step;
 use crate::mailbox::State;
 use crate::mailbox::letter::SharedLetter;
 use crate::mailbox::life::{Activity, Instance};
+use crate::panics::contain;
 use crate::time::{after, poll_budget};
 
 /// The next step of an instance.
@@ -21,114 +22,142 @@ pub(super) enum Work<A: Actor> {
     Letter(SharedLetter<A>),
     Timer,
     Stop(StopReason),
-    /// Only renew the lease. This is also what remains if a letter was withdrawn.
+    /// Only renew the lease.
     Heartbeat,
 }
 
 /// What goes first if a letter and the timer are both due. They take turns, so that neither starves the other.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Turn {
+enum Turn {
     Letter,
     Timer,
 }
 
-/// Replies to the last letter. Is ready if the instance may have work, and otherwise parks it.
-///
-/// `held` has the instance after a step and when this is ready, and is empty while that is parked.
-pub(super) fn poll_work<A: Actor>(
-    set: &Set<A>,
-    mut state: MutexGuard<'_, State<A>>,
-    held: &mut Option<Box<Instance<A>>>,
-    alarm: Pin<&mut Sleep>,
-    cx: &mut task::Context<'_>,
-) -> Poll<Result<(), Lost>> {
-    // 1. Take the instance back if it is parked, and record the end of its last step.
-    if held.is_none() {
-        *held = state.life.unpark();
-    }
-    let plan = held.as_ref().expect("an instance is held or parked").plan;
-    if state.life.step != Step::Start || !state.inbox.has_letter() {
-        state.life.step = Step::Waiting;
-    }
-    if plan.wants_stop {
-        state.life.stop.get_or_insert(StopReason::Requested);
-    }
-
-    // 2. Park the instance, unless it has work and may continue.
-    let has_work = state.inbox.has_letter()
-        || state.will_stop()
-        || set.is_closed()
-        || poll_alarm(set, plan.timer, state.last_arrival, alarm, cx).is_ready();
-    if !has_work {
-        let parked = held.take().expect("it was just held");
-        state.life.activity = Activity::Asleep { parked, waker: cx.waker().clone() };
-    } else if poll_budget(cx).is_pending() {
-        state.life.activity = Activity::Due { since: Instant::now(), parked: held.take() };
-    }
-
-    // 3. Reply only now, so that the caller finds the instance idle, and can evict it.
-    let handled = state.life.current.take();
-    drop(state);
-    if let Some(letter) = &handled {
-        letter.reply();
-    }
-
-    // 4. Start the term of the next step. It also covers the drop of a reply whose caller has left.
-    let Some(instance) = held else { return Poll::Pending };
-    Poll::Ready(instance.cx.renew().map(drop))
-}
-
-/// Sets the alarm of an instance without letters. Is ready if its timer, idle timeout or heartbeat is due.
-fn poll_alarm<A: Actor>(
-    set: &Set<A>,
-    timer: Option<Instant>,
-    last_arrival: Instant,
-    mut alarm: Pin<&mut Sleep>,
-    cx: &mut task::Context<'_>,
-) -> Poll<()> {
-    let mut deadline = timer.unwrap_or_else(|| last_arrival + set.settings.idle_timeout);
-    let has_rung = alarm.is_elapsed();
-    if let Some(period) = set.settings.heartbeat {
-        deadline = deadline.min(after(period));
-    }
-
-    // An alarm that is too early stays until it rings. So most messages move no timer.
-    if !has_rung && alarm.deadline() <= deadline {
-        return Poll::Pending;
-    }
-    alarm.as_mut().reset(deadline);
-
-    // Without a budget, tokio would defer the task while its mailbox is not due, so nothing could relieve it.
-    let rings_at_once = pin!(coop::unconstrained(alarm)).poll(cx).is_ready();
-    // tokio rounds a deadline up to a millisecond.
-    let has_passed = deadline <= Instant::now();
-    let must_beat = has_rung && set.settings.heartbeat.is_some();
-    if rings_at_once || has_passed || must_beat { Poll::Ready(()) } else { Poll::Pending }
-}
-
-/// Chooses the next step, and records it in the mailbox.
-pub(super) fn choose<A: Actor>(
-    set: &Set<A>,
-    state: &mut State<A>,
-    timer: Option<Instant>,
+/// What a task remembers from one step to the next.
+pub(super) struct Schedule<'a, A: Actor> {
+    set: &'a Set<A>,
+    /// Rings for the instance's timer, idle timeout and heartbeat.
+    alarm: Pin<&'a mut Sleep>,
     turn: Turn,
-) -> Work<A> {
-    if let Some(reason) = reason_to_stop(set, state, timer) {
-        state.life.step = Step::Stop;
-        return Work::Stop(reason);
+    /// The mailbox's step before the last choice.
+    former_step: Step,
+}
+
+impl<'a, A: Actor> Schedule<'a, A> {
+    pub(super) fn new(set: &'a Set<A>, alarm: Pin<&'a mut Sleep>) -> Self {
+        Self { set, alarm, turn: Turn::Letter, former_step: Step::Start }
     }
-    let may_run_timer = turn == Turn::Timer || !state.inbox.has_letter();
-    if may_run_timer && timer.is_some_and(|due| due <= Instant::now()) {
-        state.life.step = Step::Timer;
-        return Work::Timer;
+
+    /// Replies to the last letter. Then returns the next step and starts its term, or parks the instance.
+    ///
+    /// `held` has the instance after a step and when this is ready, and is empty while that is parked.
+    /// If the lease is lost, call [`undo_choice`](Self::undo_choice).
+    pub(super) fn poll_work(
+        &mut self,
+        mut state: MutexGuard<'_, State<A>>,
+        held: &mut Option<Box<Instance<A>>>,
+        cx: &mut task::Context<'_>,
+    ) -> Poll<Result<Work<A>, Lost>> {
+        // 1. Take the instance back if it is parked, and record the end of its last step.
+        if held.is_none() {
+            *held = state.life.unpark();
+        }
+        let plan = held.as_mut().expect("an instance is held or parked").cx.plan();
+        if state.life.step != Step::Start || !state.inbox.has_letter() {
+            state.life.step = Step::Waiting;
+        }
+        if plan.wants_stop {
+            state.life.stop.get_or_insert(StopReason::Requested);
+        }
+        let has_work = state.inbox.has_letter()
+            || state.will_stop()
+            || self.set.is_closed()
+            || self.poll_alarm(plan.timer, state.last_arrival, cx).is_ready();
+        let handled = state.life.current.take();
+
+        // 2. Park the instance, or choose its next step.
+        let mut work = None;
+        if !has_work {
+            state.life.waker.get_or_insert_with(|| cx.waker().clone());
+            state.life.activity = Activity::Asleep { parked: held.take().expect("it is held") };
+        } else if poll_budget(cx).is_pending() {
+            state.life.activity = Activity::Due { since: Instant::now(), parked: held.take() };
+        } else {
+            work = Some(self.choose(&mut state, plan.timer));
+        }
+        drop(state);
+
+        // 3. Reply only now, so that the caller finds the instance idle, and can evict it.
+        if let Some(letter) = &handled {
+            contain(|| letter.reply());
+        }
+
+        // 4. Start the term. It also covers the destructor of a reply whose caller has left.
+        let polled = match (work, held) {
+            (Some(work), Some(instance)) => Poll::Ready(instance.cx.begin_step().map(|()| work)),
+            _ => Poll::Pending,
+        };
+        contain(|| drop(handled));
+        polled
     }
-    if let Some(letter) = state.inbox.remove(0) {
-        state.life.step = Step::Message;
-        state.life.current = Some(letter.clone());
-        return Work::Letter(letter);
+
+    /// Takes back a step that cannot begin, so that a lease which was lost between two steps consumes no letter.
+    pub(super) fn undo_choice(&self, state: &mut State<A>) {
+        state.life.step = self.former_step;
+        if let Some(letter) = state.life.current.take() {
+            state.inbox.put_back(letter);
+        }
     }
-    state.life.step = Step::Waiting;
-    Work::Heartbeat
+
+    /// Sets the alarm of an instance without letters. Is ready if its timer, idle timeout or heartbeat is due.
+    fn poll_alarm(
+        &mut self,
+        timer: Option<Instant>,
+        last_arrival: Instant,
+        cx: &mut task::Context<'_>,
+    ) -> Poll<()> {
+        let settings = &self.set.settings;
+        let mut deadline = timer.unwrap_or_else(|| last_arrival + settings.idle_timeout);
+        if let Some(period) = settings.heartbeat {
+            deadline = deadline.min(after(period));
+        }
+
+        // An alarm that is too early stays until it rings. So most messages move no timer.
+        let has_rung = self.alarm.is_elapsed();
+        if !has_rung && self.alarm.deadline() <= deadline {
+            return Poll::Pending;
+        }
+        self.alarm.as_mut().reset(deadline);
+
+        // Without a budget, tokio would defer the task while its mailbox is not due, so nothing could relieve it.
+        let rings_at_once = pin!(coop::unconstrained(&mut self.alarm)).poll(cx).is_ready();
+        // tokio rounds a deadline up to a millisecond.
+        let has_passed = deadline <= Instant::now();
+        let must_beat = has_rung && settings.heartbeat.is_some();
+        if rings_at_once || has_passed || must_beat { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    /// Chooses the next step, and records it in the mailbox.
+    fn choose(&mut self, state: &mut State<A>, timer: Option<Instant>) -> Work<A> {
+        self.former_step = state.life.step;
+        if let Some(reason) = reason_to_stop(self.set, state, timer) {
+            state.life.step = Step::Stop;
+            return Work::Stop(reason);
+        }
+        let may_run_timer = self.turn == Turn::Timer || !state.inbox.has_letter();
+        if may_run_timer && timer.is_some_and(|due| due <= Instant::now()) {
+            self.turn = Turn::Letter;
+            state.life.step = Step::Timer;
+            return Work::Timer;
+        }
+        if let Some(letter) = state.inbox.remove(0) {
+            self.turn = Turn::Timer;
+            state.life.step = Step::Message;
+            state.life.current = Some(letter.clone());
+            return Work::Letter(letter);
+        }
+        Work::Heartbeat
+    }
 }
 
 fn reason_to_stop<A: Actor>(

@@ -4,6 +4,7 @@ use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Poll, ready};
 
 use futures_util::FutureExt;
 use leasehold::{AcquireError, Lease, Lost};
@@ -14,7 +15,7 @@ use tokio::time::sleep;
 
 use super::Set;
 use super::end::End;
-use super::schedule::{self, Turn, Work};
+use super::schedule::{Schedule, Work};
 use crate::actor::{Actor, StopReason};
 use crate::actors::Actors;
 use crate::context::Context;
@@ -74,6 +75,7 @@ impl<A: Actor> Task<A> {
         }
         self.epoch = Some(state.advance_epoch());
         state.life.task = own_handle;
+        state.life.waker = None;
         Ok(state.life.unpark())
     }
 
@@ -92,35 +94,31 @@ impl<A: Actor> Task<A> {
         if held.is_none() {
             held = Some(Box::pin(self.start()).await?);
         }
-        let mut alarm = pin!(sleep(LONGEST));
-        let mut turn = Turn::Letter;
+        let alarm = pin!(sleep(LONGEST));
+        let mut schedule = Schedule::new(&self.set, alarm);
         loop {
             // 1. Wait for work. Meanwhile the instance is parked, and another task can take it.
-            poll_fn(|cx| {
-                let state = self.lock()?;
-                schedule::poll_work(&self.set, state, &mut held, alarm.as_mut(), cx)
-                    .map_err(Exit::from)
-            })
-            .await?;
+            let work =
+                poll_fn(|cx| match ready!(schedule.poll_work(self.lock()?, &mut held, cx)) {
+                    Ok(work) => Poll::Ready(Ok(work)),
+                    Err(lost) => {
+                        schedule.undo_choice(&mut *self.lock()?);
+                        Poll::Ready(Err(Exit::from(lost)))
+                    }
+                })
+                .await?;
+
+            // 2. Run the step.
             let mut instance = held.take().expect("an instance with work is not parked");
-
-            // 2. Choose the step. Its term has begun, so a lease that was lost meanwhile has consumed no letter.
-            let work = schedule::choose(&self.set, &mut *self.lock()?, instance.plan.timer, turn);
-
-            // 3. Run it.
-            let Instance { actor, cx, plan } = &mut *instance;
+            let Instance { actor, cx } = &mut *instance;
             match work {
-                Work::Letter(letter) => {
-                    *plan = letter.deliver(actor, cx).await.map_err(Exit::Failed)?;
-                    turn = Turn::Timer;
-                }
+                Work::Letter(letter) => letter.deliver(actor, cx).await.map_err(Exit::Failed)?,
                 Work::Timer => {
                     cx.cancel_timer();
                     Box::pin(actor.on_timer(cx)).await?;
-                    *plan = cx.rest()?;
-                    turn = Turn::Letter;
+                    cx.end_step()?;
                 }
-                Work::Heartbeat => *plan = cx.rest()?,
+                Work::Heartbeat => cx.end_step()?,
                 Work::Stop(reason) => return Box::pin(stop(instance, reason)).await,
             }
             held = Some(instance);
@@ -137,14 +135,14 @@ impl<A: Actor> Task<A> {
         // 2. Acquire the lease. The supervisor ignores a loss before the token is stored, so check for that afterwards.
         let lease = self.acquire().await?;
         self.lock()?.life.token = Some(lease.token());
-        let cx = Context::new(Actors { set: self.set.clone() }, lease);
-        cx.renew()?;
+        let mut cx = Context::new(Actors { set: self.set.clone() }, lease);
+        cx.begin_step()?;
 
         // 3. Load the state.
         self.set.counters.starts.add_one();
         let actor = A::start(&cx).await?;
-        let plan = cx.rest()?;
-        Ok(Box::new(Instance { actor, cx, plan }))
+        cx.end_step()?;
+        Ok(Box::new(Instance { actor, cx }))
     }
 
     async fn acquire(&self) -> Result<Lease<A::Key>, Exit> {
@@ -164,7 +162,7 @@ impl<A: Actor> Task<A> {
 
 /// Runs `on_stop`, and releases the lease.
 async fn stop<A: Actor>(instance: Box<Instance<A>>, reason: StopReason) -> Result<(), Exit> {
-    let Instance { actor, cx, .. } = *instance;
+    let Instance { actor, cx } = *instance;
     actor.on_stop(&cx, reason).await?;
     // If `on_stop` has outlasted the lease, its writes may have been fenced out.
     cx.watch().check()?;
