@@ -1,13 +1,10 @@
 //! Configures and creates a set.
 
 use std::fmt;
-use std::pin::pin;
 use std::sync::Arc;
-use std::task::{self, Waker};
 use std::time::Duration;
 
 use leasehold::Leases;
-use tokio::task::coop;
 use tokio::time::sleep;
 
 use crate::actor::Actor;
@@ -22,7 +19,7 @@ use crate::time::LONGEST;
 pub struct Builder<A: Actor> {
     settings: Settings<A::Key>,
     leases: Option<Leases<A::Key>>,
-    /// That of a distributed set.
+    /// The address of this process, if the set is distributed.
     address: Option<Arc<str>>,
 }
 
@@ -111,19 +108,13 @@ impl<A: Actor> Builder<A> {
         assert!(!settings.term.is_zero(), "the term must not be zero");
         assert!(settings.max_actors > 0, "`max_actors` must not be zero");
         assert!(settings.mailbox_capacity > 0, "`mailbox_capacity` must not be zero");
-        assert_timers_work();
+        // Without timers, tokio panics here. It would otherwise do so in each instance.
+        drop(sleep(Duration::ZERO));
 
         // Other processes learn the holder's name, so a distributed set uses its address for that.
         let holder_name = address.unwrap_or_else(|| settings.name.clone());
         Actors { set: Set::new(shared, settings, &leases.unwrap_or_default(), holder_name) }
     }
-}
-
-/// Uses a timer, so that tokio panics now if it has none, and not in each instance.
-#[track_caller]
-fn assert_timers_work() {
-    let timer = pin!(coop::unconstrained(sleep(LONGEST)));
-    _ = timer.poll(&mut task::Context::from_waker(Waker::noop()));
 }
 
 impl<A: Actor> fmt::Debug for Builder<A> {

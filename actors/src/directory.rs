@@ -62,7 +62,7 @@ impl<A: Actor> Directory<A> {
         self.stripe(hash).find(hash, key)
     }
 
-    /// Returns all mailboxes. It copies one stripe at a time, so no lock is held while the caller has one.
+    /// Returns all mailboxes. It copies one stripe at a time, so the caller runs without a lock.
     pub(crate) fn all(&self) -> impl Iterator<Item = Arc<Mailbox<A>>> {
         self.stripes
             .iter()

@@ -8,17 +8,17 @@
 // |---|---|
 // | handles | `builder`, `actors`, `call`, `export` |
 // | protocols | `set` |
-// | the state of the keys | `directory`, `mailbox`, `capacity` |
+// | the state of the keys | `directory`, `mailbox`, `places` |
 // | what an actor implements and receives | `actor`, `context` |
 // | plain data and utilities | `settings`, `stats`, `error`, `failure`, `panics`, `time` |
 //
-// A module imports only from its own layer and lower ones. The exception is `context`, which lends each step the handle.
+// A module imports only from its own layer and lower ones. The exception is `context`, which lends each step the handle,
+// and through that the set.
 
 mod actor;
 mod actors;
 mod builder;
 mod call;
-mod capacity;
 mod context;
 mod directory;
 mod error;
@@ -26,6 +26,7 @@ mod export;
 mod failure;
 mod mailbox;
 mod panics;
+mod places;
 mod set;
 mod settings;
 mod stats;

@@ -9,9 +9,9 @@ use tokio::time::Instant;
 
 use super::letter::SharedLetter;
 use crate::actor::{Actor, StopReason};
-use crate::capacity::Place;
 use crate::context::Context;
 use crate::failure::Step;
+use crate::places::HeirId;
 
 pub(crate) struct Life<A: Actor> {
     pub(crate) activity: Activity<A>,
@@ -21,9 +21,9 @@ pub(crate) struct Life<A: Actor> {
     pub(crate) current: Option<SharedLetter<A>>,
     /// The instance stops before its unread letters, for this reason.
     pub(crate) stop: Option<StopReason>,
-    /// It is here and not in the task, so that a task that blocks its thread keeps no place.
-    pub(crate) place: Option<Place>,
-    /// That of the lease, by which the supervisor tells this instance from its predecessors.
+    /// The key that has evicted this instance, and gets its place. The inbox has no letter while this is set.
+    pub(crate) heir: Option<HeirId>,
+    /// The token of the lease, by which the supervisor tells this instance from its predecessors.
     pub(crate) token: Option<Token>,
     /// Cancels the task that has claimed the mailbox.
     pub(crate) task: Option<AbortHandle>,
@@ -33,6 +33,8 @@ pub(crate) struct Life<A: Actor> {
 
 /// The [states](super#states) of a mailbox.
 pub(crate) enum Activity<A: Actor> {
+    /// The instance has no place yet, and so no task. A removed mailbox stays in this state.
+    Queued,
     /// A task was spawned or woken, and has not run yet.
     Due {
         since: Instant,
@@ -53,18 +55,21 @@ pub(crate) struct Instance<A: Actor> {
 }
 
 impl<A: Actor> Life<A> {
-    /// Returns the life of an instance that is due to start. The caller spawns its task.
-    pub(crate) fn new(now: Instant) -> Self {
+    pub(crate) fn new() -> Self {
         Self {
-            activity: Activity::Due { since: now, parked: None },
+            activity: Activity::Queued,
             step: Step::Start,
             current: None,
             stop: None,
-            place: None,
+            heir: None,
             token: None,
             task: None,
             waker: None,
         }
+    }
+
+    pub(crate) fn has_place(&self) -> bool {
+        !matches!(self.activity, Activity::Queued)
     }
 
     pub(crate) fn is_due(&self) -> bool {
@@ -75,7 +80,7 @@ impl<A: Actor> Life<A> {
         match &mut self.activity {
             Activity::Due { parked, .. } => parked.as_deref_mut(),
             Activity::Asleep { parked } => Some(parked),
-            Activity::Running => None,
+            Activity::Queued | Activity::Running => None,
         }
     }
 
@@ -84,7 +89,7 @@ impl<A: Actor> Life<A> {
         match mem::replace(&mut self.activity, Activity::Running) {
             Activity::Due { parked, .. } => parked,
             Activity::Asleep { parked } => Some(parked),
-            Activity::Running => None,
+            Activity::Queued | Activity::Running => None,
         }
     }
 }

@@ -7,17 +7,18 @@
 //! # States
 //!
 //! ```text
-//!                     a task runs                    no work
-//!  first letter → Due ───────────→ Running ─────────────────────────→ Asleep
-//!                 ↑ ↑               │    ↑       its alarm rings       │ │
-//!                 │ └───────────────┘    └─────────────────────────────┘ │
-//!                 │    it yields                                         │
-//!                 └──────────────────────────────────────────────────────┘
-//!                       a letter, a stop, an eviction or a shutdown
+//!           it gets a place        a task runs                no work
+//!  Queued ────────────────→ Due ───────────→ Running ─────────────────────→ Asleep
+//!                           ↑ ↑               │    ↑     its alarm rings     │ │
+//!                           │ └───────────────┘    └─────────────────────────┘ │
+//!                           │    it yields                                     │
+//!                           └──────────────────────────────────────────────────┘
+//!                               a letter, a stop, an eviction or a shutdown
 //! ```
 //!
 //! | [`Activity`] | The instance is | A stall is ended by |
 //! |---|---|---|
+//! | `Queued` | waiting for a [place](crate::places) | the end of the instance that it has evicted |
 //! | `Due` | parked in the mailbox, or not yet started | a second task |
 //! | `Running` | in its task, which starts it or runs a step | the expiry of its lease |
 //! | `Asleep` | parked in the mailbox | – |
@@ -53,28 +54,27 @@ use tokio::time::Instant;
 use self::inbox::Inbox;
 use self::life::{Activity, Life};
 use crate::actor::{Actor, StopReason};
-use crate::capacity::Ticket;
 use crate::failure::Step;
+use crate::places::HeirId;
 use crate::stats::Counters;
 
 pub(crate) struct Mailbox<A: Actor> {
     pub(crate) key: A::Key,
     /// The hash of the key, so that a removal runs no code of the user.
     pub(crate) hash: u64,
-    /// Those of the set, for a call that times out.
+    /// The counters of the set, for a call that times out.
     counters: Arc<Counters>,
     pub(crate) state: Mutex<State<A>>,
 }
 
 impl<A: Actor> Mailbox<A> {
-    pub(crate) fn new(key: A::Key, hash: u64, now: Instant, counters: Arc<Counters>) -> Self {
+    pub(crate) fn new(key: A::Key, hash: u64, counters: Arc<Counters>) -> Self {
         let state = State {
             inbox: Inbox::new(),
-            last_arrival: now,
-            ticket: None,
+            last_arrival: Instant::now(),
             epoch: Epoch(0),
             is_removed: false,
-            life: Life::new(now),
+            life: Life::new(),
         };
         Self { key, hash, counters, state: Mutex::new(state) }
     }
@@ -123,8 +123,6 @@ pub(crate) struct EvictionRank {
 pub(crate) struct State<A: Actor> {
     pub(crate) inbox: Inbox<A>,
     pub(crate) last_arrival: Instant,
-    /// An eviction takes it. The inbox has no letter until a sender brings another.
-    pub(crate) ticket: Option<Ticket>,
     pub(crate) epoch: Epoch,
     /// The mailbox has left the directory. This changes under the lock of the stripe too.
     pub(crate) is_removed: bool,
@@ -143,6 +141,12 @@ impl<A: Actor> State<A> {
         self.life.stop.is_some() || self.life.step == Step::Stop || self.inbox.has_stop_request()
     }
 
+    /// Makes a queued instance due to start.
+    pub(crate) fn take_place(&mut self, now: Instant) -> Nudge {
+        self.life.activity = Activity::Due { since: now, parked: None };
+        Nudge::Spawn(self.epoch)
+    }
+
     /// Makes the instance notice new work. If it has been due for `patience` already, this relieves it.
     pub(crate) fn wake(&mut self, now: Instant, patience: Duration) -> Nudge {
         match self.life.activity {
@@ -154,7 +158,7 @@ impl<A: Actor> State<A> {
             }
             Activity::Due { since, .. } if now - since >= patience => self.relieve(now),
             // The task checks for work when it runs, and after each step.
-            Activity::Due { .. } | Activity::Running => Nudge::None,
+            Activity::Queued | Activity::Due { .. } | Activity::Running => Nudge::None,
         }
     }
 
@@ -165,7 +169,7 @@ impl<A: Actor> State<A> {
                 *since = now;
                 Nudge::Spawn(self.epoch)
             }
-            Activity::Running | Activity::Asleep { .. } => Nudge::None,
+            Activity::Queued | Activity::Running | Activity::Asleep { .. } => Nudge::None,
         }
     }
 
@@ -178,11 +182,11 @@ impl<A: Actor> State<A> {
         Some(EvictionRank { has_timer, last_arrival: self.last_arrival })
     }
 
-    /// Tells an idle instance to stop, and takes its ticket. Returns `None` if it is no longer idle.
-    pub(crate) fn evict(&mut self, now: Instant) -> Option<(Ticket, Nudge)> {
+    /// Tells an idle instance to stop, and to leave its place to `heir`. Returns `None` if it is no longer idle.
+    pub(crate) fn evict(&mut self, heir: HeirId, now: Instant) -> Option<Nudge> {
         self.eviction_rank()?;
-        let ticket = self.ticket.take()?;
+        self.life.heir = Some(heir);
         self.life.stop = Some(StopReason::Evicted);
-        Some((ticket, self.wake(now, Duration::ZERO)))
+        Some(self.wake(now, Duration::ZERO))
     }
 }

@@ -10,12 +10,12 @@ use tokio::time::Instant;
 use tracing::Span;
 
 use super::Set;
-use crate::actor::{Actor, StopReason};
+use crate::actor::Actor;
 use crate::error::CallError;
 use crate::failure::{Failure, FailureKind, Step};
 use crate::mailbox::inbox::{Inbox, StopOutcome};
 use crate::mailbox::letter::{Kind, SharedLetter};
-use crate::mailbox::life::{Activity, Life};
+use crate::mailbox::life::Life;
 use crate::mailbox::{Mailbox, Nudge, State};
 use crate::panics::contain;
 
@@ -74,8 +74,8 @@ impl<A: Actor> Set<A> {
         if state.is_removed || !is_meant(&state) {
             return;
         }
-        let epoch = state.advance_epoch();
-        let mut life = mem::replace(&mut state.life, Life::new(Instant::now()));
+        state.advance_epoch();
+        let mut life = mem::replace(&mut state.life, Life::new());
 
         // 2. Decide who is told what. Record a failure under the locks, so that a shutdown finds it or the instance.
         let (rejected, error) = end.take_rejected(life.step, &mut state.inbox);
@@ -85,28 +85,27 @@ impl<A: Actor> Set<A> {
             self.record_failure(mailbox, failure);
         }
 
-        // 3. Keep the mailbox for a successor, or remove it.
+        // 3. Keep the mailbox and the place for a successor, or give both up.
         let has_successor = state.inbox.has_letter();
-        if !has_successor {
+        let mut nudge = Nudge::None;
+        let mut heir = None;
+        if has_successor {
+            nudge = state.take_place(Instant::now());
+        } else {
             stripe.remove(mailbox);
             state.is_removed = true;
-            state.ticket = None;
-            // No task is due, so none may be spawned.
-            state.life.activity = Activity::Running;
-        } else if life.stop != Some(StopReason::Evicted) {
-            // The successor of an evicted instance must queue instead, behind the key that has evicted it.
-            state.life.place = life.place.take();
+            heir = self.give_up_place(&life, &outcome);
         }
-        life.place = None;
         drop(state);
         drop(stripe);
 
-        // 4. Cancel the step, and start the successor.
+        // 4. Cancel the step, and start the successor or the heir.
         if let Some(task) = &life.task {
             task.abort();
         }
-        if has_successor {
-            self.nudge(mailbox, Nudge::Spawn(epoch));
+        self.nudge(mailbox, nudge);
+        if let Some(heir) = &heir {
+            self.give_place(heir);
         }
 
         // 5. Report a failure, and tell those who wait. This runs the user's code, so it comes last.
@@ -119,6 +118,7 @@ impl<A: Actor> Set<A> {
         }
         self.reject(rejected, &error);
         contain(|| drop(life));
+        contain(|| drop(heir));
         for request in stop_requests {
             contain(|| _ = request.send(outcome.clone()));
         }
@@ -127,6 +127,22 @@ impl<A: Actor> Set<A> {
         if !has_successor {
             self.count_removed_mailbox();
         }
+    }
+
+    /// Gives up the place of an instance, if it has one. Returns the heir to which the caller must give it.
+    fn give_up_place(&self, life: &Life<A>, outcome: &StopOutcome) -> Option<Arc<Mailbox<A>>> {
+        if !life.has_place() {
+            return None;
+        }
+        if let Some(own_heir) = life.heir.and_then(|heir| self.places.dequeue(heir)) {
+            return Some(own_heir);
+        }
+        if matches!(outcome, Err(Failure { kind: FailureKind::Cancelled, .. })) {
+            // If the runtime is gone, each heir is cancelled as it starts. Passing the place on would recurse through all.
+            self.places.free();
+            return None;
+        }
+        self.places.pass_on()
     }
 
     /// Gives the callers of these letters an error.

@@ -2,13 +2,15 @@
 //!
 //! | File | Is run by | Does |
 //! |---|---|---|
-//! | `post` | a sender | appends a letter; creates the mailbox, and evicts for it |
+//! | `post` | a sender | appends a letter, and creates the mailbox if necessary |
+//! | `admit` | that sender | finds a place for the key, and evicts for it |
 //! | `task` | the task of a mailbox | starts the instance, and runs its steps |
 //! | `schedule` | that task | chooses the next step, or parks the instance |
 //! | `end` | that task, the supervisor or a shutdown | ends an instance, and starts a successor or removes the mailbox |
 //! | `supervisor` | one task per set | ends the instances that have lost their leases |
 //! | `shutdown` | its caller | drains the mailboxes within a grace period |
 
+mod admit;
 mod end;
 mod post;
 mod schedule;
@@ -28,10 +30,10 @@ use tokio::task::AbortHandle;
 
 use self::task::Task;
 use crate::actor::Actor;
-use crate::capacity::Capacity;
 use crate::directory::Directory;
 use crate::failure::Failure;
 use crate::mailbox::{Mailbox, Nudge};
+use crate::places::Places;
 use crate::settings::Settings;
 use crate::stats::{Counters, Stats};
 
@@ -46,7 +48,7 @@ pub(crate) struct Set<A: Actor> {
     /// What the `metrics` crate was last told.
     #[cfg(feature = "metrics")]
     pub(crate) reported: Mutex<Option<Stats>>,
-    capacity: Capacity,
+    places: Places<Arc<Mailbox<A>>>,
     holder: Holder<A::Key>,
     runtime: Handle,
     supervisor: AbortHandle,
@@ -77,7 +79,7 @@ impl<A: Actor> Set<A> {
                 counters: Arc::default(),
                 #[cfg(feature = "metrics")]
                 reported: Mutex::default(),
-                capacity: Capacity::new(settings.max_actors),
+                places: Places::new(settings.max_actors),
                 holder: leases.holder(holder_name, settings.term),
                 settings,
                 runtime,
@@ -91,7 +93,7 @@ impl<A: Actor> Set<A> {
     }
 
     pub(crate) fn stats(&self) -> Stats {
-        self.counters.snapshot(self.capacity.running())
+        self.counters.snapshot(self.places.taken())
     }
 
     /// Carries out what a transition of the mailbox has asked for. The caller holds no lock.

@@ -32,8 +32,9 @@ async fn end_lost_instances<A: Actor>(set: &Weak<Set<A>>, mut ends: Ends<A::Key>
         if event.cause == Cause::Expired {
             expiry.notify_one();
         }
-        // This hashes and drops a key, and may drop the set.
+        // This hashes a key, and may drop the set.
         contain(move || {
+            // Capture the whole event, so that its key is dropped in here too.
             let event = event;
             if event.cause == Cause::Released {
                 return;

@@ -22,7 +22,7 @@ use crate::context::Context;
 use crate::failure::{FailureKind, Fatal};
 use crate::mailbox::life::Instance;
 use crate::mailbox::{Epoch, Mailbox, State};
-use crate::panics::message_of;
+use crate::panics::into_message;
 use crate::time::LONGEST;
 
 pub(super) struct Task<A: Actor> {
@@ -62,7 +62,7 @@ impl<A: Actor> Task<A> {
             Ok(Err(Exit::Replaced)) => return,
             Ok(Err(Exit::Failed(kind))) => End::Failed(kind),
             Ok(Err(Exit::Elsewhere(address))) => End::Elsewhere(address),
-            Err(panic) => End::Failed(FailureKind::Panic(message_of(&*panic).into())),
+            Err(payload) => End::Failed(FailureKind::Panic(into_message(payload))),
         };
         self.end(end);
     }
@@ -126,19 +126,13 @@ impl<A: Actor> Task<A> {
     }
 
     async fn start(&self) -> Result<Box<Instance<A>>, Exit> {
-        // 1. Wait for a place, if an evicted instance still has it.
-        if self.lock()?.life.place.is_none() {
-            let place = self.set.capacity.place().await;
-            self.lock()?.life.place = Some(place);
-        }
-
-        // 2. Acquire the lease. The supervisor ignores a loss before the token is stored, so check for that afterwards.
+        // 1. Acquire the lease. The supervisor ignores a loss before the token is stored, so check for that afterwards.
         let lease = self.acquire().await?;
         self.lock()?.life.token = Some(lease.token());
         let mut cx = Context::new(Actors { set: self.set.clone() }, lease);
         cx.begin_step()?;
 
-        // 3. Load the state.
+        // 2. Load the state.
         self.set.counters.starts.add_one();
         let actor = A::start(&cx).await?;
         cx.end_step()?;

@@ -10,8 +10,8 @@ use leasehold_actors::{Actors, Call, CallError, Step};
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{
-    Act, Event, LeaseClock, Probe, TERM, Threads, assert_matches, build, builder, is_full, ms,
-    paused, repeats, secs,
+    Act, Event, LeaseClock, Name, Probe, TERM, Threads, assert_matches, build, builder, is_full,
+    ms, paused, repeats, secs,
 };
 
 #[test]
@@ -125,7 +125,7 @@ fn a_message_to_an_evicted_instance_evicts_another_one() {
 }
 
 #[test]
-fn the_successor_of_a_victim_starts_after_the_key_that_has_evicted_it() {
+fn the_successor_of_a_victim_keeps_its_place_and_the_evicting_key_gets_another() {
     paused(async {
         let actors = build(builder().max_actors(2));
         start_a_slow_victim(&actors).await;
@@ -135,9 +135,9 @@ fn the_successor_of_a_victim_starts_after_the_key_that_has_evicted_it() {
         let origin = Instant::now();
         let newcomer = actors.call("new", Act::Nothing);
         let returner = actors.call("victim", Act::Nothing);
-        assert_matches!(newcomer.await, Ok(1));
-        assert_eq!(origin.elapsed(), secs(10));
         assert_matches!(returner.await, Ok(2));
+        assert_eq!(origin.elapsed(), secs(10));
+        assert_matches!(newcomer.await, Ok(1));
         assert_eq!(origin.elapsed(), secs(20));
     });
 }
@@ -164,6 +164,89 @@ fn a_key_that_has_evicted_takes_the_first_place_that_becomes_free() {
             assert_eq!(actors.stats().running, 1);
             actors.call("last", Act::Nothing).await.unwrap();
             assert_eq!((actors.stats().running, actors.stats().evictions), (2, 1));
+        }
+    });
+}
+
+#[test]
+fn a_key_gets_the_place_of_its_own_victim_before_an_earlier_key() {
+    paused(async {
+        let actors = build(builder().max_actors(2));
+        start_a_slow_victim(&actors).await;
+        actors.call("quick", Act::Nothing).await.unwrap();
+        actors.send("earlier", Act::Nothing).unwrap();
+        sleep(ms(1)).await;
+        assert_matches!(actors.call("later", Act::Nothing).max_wait(secs(1)).await, Ok(1));
+    });
+}
+
+#[test]
+fn a_key_that_a_victim_calls_does_not_wait_for_that_victim() {
+    paused(async {
+        for frees_a_place in [false, true] {
+            let actors = build(builder().max_actors(3));
+            actors.shared().script(
+                "victim",
+                Step::Stop,
+                Act::Sleep(ms(10)).then(Act::Call("total")),
+            );
+            for key in ["victim", "b", "c"] {
+                actors.call(key, Act::Nothing).await.unwrap();
+                sleep(ms(1)).await;
+            }
+            actors.send("new", Act::Wait(secs(60))).unwrap();
+            if frees_a_place {
+                actors.stop("b").await.unwrap();
+            }
+            sleep(ms(20)).await;
+            assert_eq!(actors.shared().saved("victim"), 1);
+        }
+    });
+}
+
+#[test]
+fn a_shutdown_leaves_no_place_to_a_key_that_it_has_cancelled() {
+    paused(async {
+        // The order in which the two keys are cancelled is random.
+        for _ in 0..20 {
+            let actors = build(builder().max_actors(1));
+            start_a_slow_victim(&actors).await;
+            actors.send("new", Act::Nothing).unwrap();
+            sleep(ms(1)).await;
+            assert_eq!(actors.shutdown(ms(100)).await.unwrap_err().failures.len(), 2);
+            assert_eq!(actors.stats().running, 0);
+        }
+    });
+}
+
+#[test]
+fn dropping_the_runtime_cancels_thousands_of_keys_that_wait_for_places() {
+    let actors = paused(async {
+        let actors = build(builder().max_actors(3_000));
+        for number in 0..3_000 {
+            actors.call(format!("victim {number}").as_str(), Act::Nothing).await.unwrap();
+        }
+        for number in 0..2_500 {
+            actors.send(format!("new {number}").as_str(), Act::Nothing).unwrap();
+        }
+        actors
+    });
+    let stats = actors.stats();
+    assert_eq!((stats.running, stats.failures, stats.lost_messages), (0, 5_500, 2_500));
+}
+
+#[test]
+fn a_first_sender_that_is_overtaken_at_any_hash_of_its_key_evicts_nobody() {
+    paused(async {
+        for hashes in 0..2 {
+            let actors = build(builder().max_actors(2));
+            actors.call("idle", Act::Nothing).await.unwrap();
+            let overtaker = actors.clone();
+            let overtake = move || overtaker.send("new", Act::Nothing).unwrap();
+            Name::after_hashes(hashes, Box::new(overtake));
+
+            assert_matches!(actors.call(&Name::of("new"), Act::Nothing).await, Ok(2));
+            assert_eq!(actors.stats().evictions, 0);
         }
     });
 }

@@ -9,7 +9,9 @@ use tokio::runtime;
 use tokio::time::{Duration, Instant, sleep};
 use tracing::info_span;
 
-use crate::harness::{Act, Event, Probe, TERM, World, assert_matches, builder, ms, paused, probes};
+use crate::harness::{
+    Act, Event, Probe, TERM, World, assert_matches, build, builder, ms, paused, probes,
+};
 
 /// Returns each way to fail, with the text of its failure.
 fn faults() -> [(Act, &'static str); 3] {
@@ -237,5 +239,23 @@ fn a_handler_runs_in_the_span_of_its_caller() {
 
         let line = Log::take_line();
         assert!(line.contains("INFO request: "), "{line}");
+    });
+}
+
+#[test]
+fn a_lease_that_is_lost_between_two_steps_consumes_no_message() {
+    paused(async {
+        let leases = leasehold_actors::Leases::on_tokio();
+        let actors = build(builder().leases(leases.clone()));
+        actors.call("a", Act::Nothing).await.unwrap();
+
+        // The actor is woken before the supervisor, and so finds the loss itself.
+        let calls = [1, 2, 3].map(|number| actors.call("a", Act::Note(number)));
+        leases.revoke_all(Duration::ZERO).await.unwrap();
+        for (count, call) in (1..).zip(calls) {
+            assert_eq!(call.await.unwrap(), count);
+        }
+        assert_eq!(actors.shared().notes("a"), [1, 2, 3]);
+        assert_matches!(&actors.shared().failures()[..], [failure] if failure.step == Step::Waiting);
     });
 }

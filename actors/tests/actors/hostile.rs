@@ -2,7 +2,10 @@
 
 use std::cell::Cell;
 use std::panic::resume_unwind;
+use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{self, Wake, Waker};
 
 use leasehold_actors::{CallError, Cause, FailureKind, Step};
 use tokio::time::{sleep, timeout};
@@ -142,5 +145,35 @@ fn a_panic_in_on_failure_leaves_no_caller_waiting() {
             assert_matches!(actors.call("a", fault).await, Err(CallError::Failed(_)));
         }
         assert_matches!(actors.call("a", Act::Nothing).await, Ok(1));
+    });
+}
+
+#[test]
+fn a_panic_whose_payload_panics_on_drop_fails_only_its_instance() {
+    paused(async {
+        let actors = probes();
+        let failed = actors.call("a", Act::run(|_| resume_unwind(Box::new(PanicsOnDrop)))).await;
+        assert_matches!(failed, Err(CallError::Failed(FailureKind::Panic(_))));
+        assert_matches!(actors.call("b", Act::Nothing).await, Ok(1));
+    });
+}
+
+struct PanicsOnWake;
+
+impl Wake for PanicsOnWake {
+    fn wake(self: Arc<Self>) {
+        resume_unwind(Box::new("the caller's waker"));
+    }
+}
+
+#[test]
+fn a_panic_in_the_waker_of_a_caller_costs_the_actor_nothing() {
+    paused(async {
+        let actors = probes();
+        let waker = Waker::from(Arc::new(PanicsOnWake));
+        let mut first = actors.call("a", Act::Nothing);
+        assert!(Pin::new(&mut first).poll(&mut task::Context::from_waker(&waker)).is_pending());
+        assert_matches!(actors.call("a", Act::Nothing).await, Ok(2));
+        assert_matches!(first.await, Ok(1));
     });
 }

@@ -2,16 +2,19 @@
 
 use std::borrow::Borrow;
 use std::cell::Cell;
+use std::hash::{Hash, Hasher};
 use std::panic::resume_unwind;
 
-/// A key whose `From` normalises it to lower case. A test can make its `Clone` panic, and its `Drop` run code.
-#[derive(Debug, PartialEq, Eq, Hash)]
+/// A key whose `From` normalises it to lower case. A test can make its `Clone` panic, and its `Hash` and `Drop` run code.
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Name(String);
 
 type DropHook = Box<dyn Fn(&str)>;
+type HashHook = Box<dyn FnOnce()>;
 
 thread_local! {
     static CLONES_BEFORE_PANIC: Cell<Option<u32>> = const { Cell::new(None) };
+    static AFTER_HASHES: Cell<Option<(u32, HashHook)>> = const { Cell::new(None) };
     static ON_DROP: Cell<Option<DropHook>> = const { Cell::new(None) };
 }
 
@@ -29,6 +32,11 @@ impl Name {
         CLONES_BEFORE_PANIC.replace(count).is_some()
     }
 
+    /// Runs `hook` in one hash on this thread, after `count` others.
+    pub(crate) fn after_hashes(count: u32, hook: HashHook) {
+        AFTER_HASHES.set(Some((count, hook)));
+    }
+
     /// Sets what each drop on this thread runs.
     pub(crate) fn on_drop(hook: Option<DropHook>) {
         ON_DROP.set(hook);
@@ -44,6 +52,17 @@ impl From<String> for Name {
 impl Borrow<str> for Name {
     fn borrow(&self) -> &str {
         &self.0
+    }
+}
+
+impl Hash for Name {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        match AFTER_HASHES.take() {
+            Some((0, hook)) => hook(),
+            Some((count, hook)) => AFTER_HASHES.set(Some((count - 1, hook))),
+            None => {}
+        }
+        self.0.hash(hasher);
     }
 }
 

@@ -32,6 +32,8 @@ pub(crate) enum Act {
     Wait(Duration),
     /// Begins a `Context::wait` with this limit, and forgets its future.
     LeakWait(Duration),
+    /// Calls this key, and awaits its reply in `Context::wait`.
+    Call(&'static str),
     /// Blocks the thread.
     Block(Gate),
     Fail,
@@ -74,6 +76,9 @@ impl Act {
                 let mut wait = Box::pin(cx.wait(limit, pending::<()>()));
                 assert!(poll_once(&mut wait).await.is_pending());
                 mem::forget(wait);
+            }
+            Self::Call(key) => {
+                _ = cx.wait(30 * TERM, cx.actors().call(key, Self::Nothing)).await??
             }
             Self::Block(gate) => gate.block(),
             Self::Fail => return Err("the database is down".into()),
