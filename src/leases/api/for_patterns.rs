@@ -64,7 +64,7 @@ impl<K: Key> Leases<K> {
 impl<K: Key> Holder<K> {
     /// Returns whether any holder has a plain lease on a key.
     pub(crate) fn is_key_held(&self, key: &K) -> bool {
-        self.state().leases.owner(key).is_some()
+        self.state().leases.has_owner(key)
     }
 
     /// Returns whether a key has a reader or a writer.

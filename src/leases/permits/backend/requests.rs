@@ -343,7 +343,7 @@ impl<K: Key> Backend<K> for PermitTable<K> {
     fn owners(&self, leases: &LeasesState<K>, key: &K) -> Reply<Result<Owners, Unreachable>> {
         // The holders of other `Leases` have no names here.
         let owners = self.map_grants(leases, key, |(_, _, grant)| {
-            Some((tenure_of(leases, key, grant)?.holder.shared_name(), grant.mode()))
+            Some((tenure_of(leases, key, grant)?.holder.name.to_shared(), grant.mode()))
         });
         Reply::new(async { Ok(owners) })
     }
