@@ -41,7 +41,7 @@ async fn main() -> Result<(), Error> {
         .on_failure(|failure| eprintln!("{failure}"))
         .build(Database::new(CONNECTIONS, TIMEOUTS));
 
-    // The first `?` is for a call without a reply, and the second for a reply of `Busy`.
+    // The first `?` is for a failed call, and the second for the room's own error, `Busy`.
     let number = rooms.call("lobby", Post::new("hello")).max_wait(MAX_WAIT).await??;
     println!("the lobby saved post {number}");
 

@@ -116,13 +116,15 @@ pub(super) const SLOWER: Passage = Passage {
     name: "slower",
     lines: &[
         line(
-            "- **[Many held keys][results: held keys].** With 100,000 held, `Leases` takes {} a locked map's time on two threads.",
-            &[Multiple(Of("held_u64_100000_t2/best"))],
-        ),
-        line(
-            "- **[Heartbeats of `Leases`][results: renewals expiries and actors].** They touch more memory than a locked map's, \
-             and take {} its time on one thread.",
-            &[RatioRange("beats_*")],
+            "- **[Held keys][results: held keys] and [heartbeats][results: renewals expiries and actors].** \
+             A lease of `Leases` takes more memory than a locked map's entry. It loses to such a map with {}.",
+            &[LossesAmong(&[
+                ("1,000 held keys on one thread", "held_u64_1000_t1/best"),
+                ("a million keys on one thread", "held_u64_1000000_t1/best"),
+                ("a million keys on two threads", "held_u64_1000000_t2/best"),
+                ("heartbeats of 3,000 leases on one thread", "beats_3000/heaps"),
+                ("heartbeats of 100,000 on one thread", "beats_100000/heaps"),
+            ])],
         ),
         line(
             "- **[Actors][results: actors on demand].** No peer has a lease. With 30,000 actors on one thread, a call loses to {}.",
@@ -143,8 +145,8 @@ pub(super) const LOSSES: Passage =
 pub(super) const MIXED_KEYS: Passage = Passage {
     name: "mixed_keys",
     lines: &[line(
-        "If the keys are inserted in random order instead, the table's renewals and takeovers on two threads take {} the fastest peer's time.",
-        &[RatioRange("*_mixed_t2/best")],
+        "If the keys are inserted in random order instead, on two threads the table takes {} the fastest peer's time to renew by key, and {} to take over.",
+        &[RatioRange("renew_by_key*_mixed_t2/best"), RatioRange("takeover*_mixed_t2/best")],
     )],
 };
 
@@ -199,7 +201,7 @@ pub(super) const SUMMARY: Passage = Passage {
     lines: &[
         line(
             "With recurring keys, `LeaseTable` is **{} on one thread** ({} the time of a lease built on `dashmap`), and **{} on two** ({}; against `papaya`, {}). \
-             With new keys, it is **{}** ({} a locked map's time, on one thread), so prefer `Leases`.",
+             With new keys, which `Leases` is built for, the table is **{}** ({} a locked map's time, on one thread).",
             &[
                 Verdict(Mean("/dashmap")),
                 Multiple(Mean("/dashmap")),
@@ -212,7 +214,7 @@ pub(super) const SUMMARY: Passage = Passage {
         ),
         line("", &[]),
         line(
-            "Against the fastest keyed lock, `Leases` is {} on one thread ({}), and {} on two ({}). \
+            "For a free key, `Leases` is {} on one thread ({} the fastest keyed lock's time), and {} on two ({}). \
              On one thread, it is slower than a locked map for {}.",
             &[
                 Verdict(Of("keyed_typical_t1_shared/best")),
@@ -221,6 +223,7 @@ pub(super) const SUMMARY: Passage = Passage {
                 Multiple(Of("keyed_typical_t2_shared/best")),
                 LossesAmong(&[
                     ("1,000 held keys", "held_u64_1000_t1/best"),
+                    ("a million held keys", "held_u64_1000000_t1/best"),
                     ("heartbeats", "beats_3000/heaps"),
                     ("expiries", "expiry_3000/heaps"),
                     ("two-key requests", "transfers_free_leases/dashmap"),
@@ -289,7 +292,7 @@ pub(super) const SUMMARY: Passage = Passage {
         ),
         line("", &[]),
         line(
-            "Times are per operation, with 1,024 keys, on {}. Compare only within a cell.",
+            "Times are per operation, with 1,024 keys unless stated, on {}. Compare only within a pair.",
             &[Machines],
         ),
     ],
