@@ -9,6 +9,7 @@ use leasehold_actors::{Actors, CallError, Fatal};
 use leasehold_postgres::connect;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -22,6 +23,9 @@ const MAX_WAIT: Duration = Duration::from_secs(2);
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Starts a forwarded line, which is not forwarded again. So no request circles while its wallet moves.
 const FORWARDED: char = '>';
+
+/// A forward takes a connection in both processes. Without this limit, two could use up each other's, and wait for each other.
+static FORWARDS: Semaphore = Semaphore::const_new(MAX_CONNECTIONS / 2);
 
 /// Serves until a signal stops it. The other processes must be able to reach `address`.
 pub(super) async fn run(url: &str, address: &str, promise: Duration) -> Result<(), Fatal> {
@@ -65,6 +69,7 @@ async fn respond(wallets: &Actors<Wallet>, request: &str) -> Result<String, Fata
     match wallets.call(name, message).max_wait(MAX_WAIT).await {
         Ok(balance) => Ok(format!("ok {balance}")),
         Err(CallError::Elsewhere { address, .. }) if !request.starts_with(FORWARDED) => {
+            let _permit = FORWARDS.try_acquire().map_err(|_| "too many forwards")?;
             ask(&address, &format!("{FORWARDED}{request}")).await
         }
         Err(error) => Err(error.into()),

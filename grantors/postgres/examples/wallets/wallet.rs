@@ -21,7 +21,8 @@ pub(super) async fn open_pool(url: &str) -> Result<Pool, Fatal> {
     let mut config: Config = url.parse()?;
     // Well below the term. Otherwise a cancelled step returns its connection to the pool with the query still running,
     // and retries on one locked row block every wallet.
-    config.options("-c statement_timeout=2s");
+    let options = format!("{} -c statement_timeout=2s", config.get_options().unwrap_or_default());
+    config.options(options);
     let pool = Pool::builder(Manager::new(config, NoTls)).max_size(8).build()?;
     pool.get().await?.batch_execute(TABLES).await?;
     Ok(pool)

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::time::Duration;
 use std::{io, process, thread};
 
+use futures_util::future::join_all;
 use leasehold_postgres::tokio_postgres::Client;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -229,6 +230,21 @@ async fn a_deposit_that_fails_on_a_locked_row_leaves_no_query_in_the_pool() {
 
     cluster.unblock().await;
     assert_eq!(ask(address, "ann deposit 1 5").await, 5);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn forwards_to_a_stopped_process_leave_connections_for_other_wallets() {
+    let cluster = Cluster::start("wallets_forwards", LONG).await;
+    // The first process has got the first request for this wallet.
+    cluster.signal(0, "STOP");
+    let address = &cluster.addresses[1];
+    eventually("a rejected forward", async || {
+        let responses = join_all((0..270).map(|_| node::ask(address, "ann balance"))).await;
+        responses.into_iter().flatten().any(|response| response == "error: too many forwards")
+    })
+    .await;
+    assert_eq!(ask(address, "bob deposit 1 7").await, 7);
+    cluster.signal(0, "CONT");
 }
 
 #[tokio::test(flavor = "multi_thread")]
