@@ -28,9 +28,11 @@ use crate::threads::shared_thread::{Job, JobId, SharedThread};
 
 /// An in-memory lease store that simulated processes share. Clones share the store.
 ///
-/// A waiter loses its place if, at its turn, its process has been silent for a promise: dropped,
-/// [paused](super::cluster::Process::pause), or unable to send through its [faults](super::faults). If the process
-/// returns, it queues again. A running process keeps its places, however far the clock jumps.
+/// A waiter loses its place if, at its turn, its process has been silent for a promise:
+/// [paused](super::cluster::Process::pause), unable to send through its [faults](super::faults), or dropped with all its
+/// requests. If the process returns, it queues again.
+///
+/// A running process keeps its places, however far the clock jumps.
 ///
 /// # Example
 ///
