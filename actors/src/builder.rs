@@ -52,6 +52,8 @@ impl<A: Actor> Builder<A> {
     ///
     /// At the limit, a new key evicts the least recently used of a sample of idle instances, and starts once a place is
     /// free. If the sample has none, its message gets [`TooManyActors`](crate::CallError::TooManyActors).
+    ///
+    /// An instance counts until its `on_stop` has ended, so a call from there to a new key can be rejected too.
     pub fn max_actors(mut self, limit: usize) -> Self {
         self.settings.max_actors = limit;
         self

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-/// The places of a set, and its queue of heirs of type `H`. Its lock is taken last, and no heir is dropped under it.
+/// The places of a set, and its queue of heirs of type `H`. No other lock is taken under its own.
 pub(crate) struct Places<H> {
     limit: usize,
     state: Mutex<State<H>>,

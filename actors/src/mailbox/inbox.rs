@@ -71,16 +71,6 @@ impl<A: Actor> Inbox<A> {
         letter
     }
 
-    /// Undoes the removal of the oldest letter.
-    pub(crate) fn put_back(&mut self, letter: SharedLetter<A>) {
-        if let Some(second) = self.first.replace(letter) {
-            self.rest.push_front(second);
-        }
-        for request in &mut self.stop_requests {
-            request.letters_ahead += 1;
-        }
-    }
-
     /// Removes up to `count` of the oldest letters.
     pub(crate) fn take_oldest(&mut self, count: usize) -> Vec<SharedLetter<A>> {
         (0..count).map_while(|_| self.remove(0)).collect()

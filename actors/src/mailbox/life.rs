@@ -21,7 +21,8 @@ pub(crate) struct Life<A: Actor> {
     pub(crate) current: Option<SharedLetter<A>>,
     /// The instance stops before its unread letters, for this reason.
     pub(crate) stop: Option<StopReason>,
-    /// The key that has evicted this instance, and gets its place. The inbox has no letter while this is set.
+    /// The key that has evicted this instance, and gets its place unless it has one by then.
+    /// The inbox has no letter while this is set.
     pub(crate) heir: Option<HeirId>,
     /// The token of the lease, by which the supervisor tells this instance from its predecessors.
     pub(crate) token: Option<Token>,

@@ -18,7 +18,7 @@
 //!
 //! | [`Activity`] | The instance is | A stall is ended by |
 //! |---|---|---|
-//! | `Queued` | waiting for a [place](crate::places) | the end of the instance that it has evicted |
+//! | `Queued` | waiting for a [place](crate::places) | the end of its victim, or of another instance |
 //! | `Due` | parked in the mailbox, or not yet started | a second task |
 //! | `Running` | in its task, which starts it or runs a step | the expiry of its lease |
 //! | `Asleep` | parked in the mailbox | – |

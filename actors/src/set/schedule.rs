@@ -39,25 +39,22 @@ pub(super) struct Schedule<'a, A: Actor> {
     /// Rings for the instance's timer, idle timeout and heartbeat.
     alarm: Pin<&'a mut Sleep>,
     turn: Turn,
-    /// The mailbox's step before the last choice.
-    former_step: Step,
 }
 
 impl<'a, A: Actor> Schedule<'a, A> {
     pub(super) fn new(set: &'a Set<A>, alarm: Pin<&'a mut Sleep>) -> Self {
-        Self { set, alarm, turn: Turn::Letter, former_step: Step::Start }
+        Self { set, alarm, turn: Turn::Letter }
     }
 
-    /// Replies to the last letter. Then returns the next step and starts its term, or parks the instance.
+    /// Replies to the last letter. Then starts the term of the next step, or parks the instance.
     ///
     /// `held` has the instance after a step and when this is ready, and is empty while that is parked.
-    /// If the lease is lost, call [`undo_choice`](Self::undo_choice).
     pub(super) fn poll_work(
         &mut self,
         mut state: MutexGuard<'_, State<A>>,
         held: &mut Option<Box<Instance<A>>>,
         cx: &mut task::Context<'_>,
-    ) -> Poll<Result<Work<A>, Lost>> {
+    ) -> Poll<Result<(), Lost>> {
         // 1. Take the instance back if it is parked, and record the end of its last step.
         if held.is_none() {
             *held = state.life.unpark();
@@ -75,15 +72,12 @@ impl<'a, A: Actor> Schedule<'a, A> {
             || self.poll_alarm(plan.timer, state.last_arrival, cx).is_ready();
         let handled = state.life.current.take();
 
-        // 2. Park the instance, or choose its next step.
-        let mut work = None;
+        // 2. Park the instance, unless it has work and may continue.
         if !has_work {
             state.life.waker.get_or_insert_with(|| cx.waker().clone());
             state.life.activity = Activity::Asleep { parked: held.take().expect("it is held") };
         } else if poll_budget(cx).is_pending() {
             state.life.activity = Activity::Due { since: Instant::now(), parked: held.take() };
-        } else {
-            work = Some(self.choose(&mut state, plan.timer));
         }
         drop(state);
 
@@ -93,20 +87,12 @@ impl<'a, A: Actor> Schedule<'a, A> {
         }
 
         // 4. Start the term. It also covers the destructor of a reply whose caller has left.
-        let polled = match (work, held) {
-            (Some(work), Some(instance)) => Poll::Ready(instance.cx.begin_step().map(|()| work)),
-            _ => Poll::Pending,
+        let polled = match held {
+            Some(instance) => Poll::Ready(instance.cx.begin_step()),
+            None => Poll::Pending,
         };
         contain(|| drop(handled));
         polled
-    }
-
-    /// Takes back a step that cannot begin, so that a lease which was lost between two steps consumes no letter.
-    pub(super) fn undo_choice(&self, state: &mut State<A>) {
-        state.life.step = self.former_step;
-        if let Some(letter) = state.life.current.take() {
-            state.inbox.put_back(letter);
-        }
     }
 
     /// Sets the alarm of an instance without letters. Is ready if its timer, idle timeout or heartbeat is due.
@@ -138,8 +124,7 @@ impl<'a, A: Actor> Schedule<'a, A> {
     }
 
     /// Chooses the next step, and records it in the mailbox.
-    fn choose(&mut self, state: &mut State<A>, timer: Option<Instant>) -> Work<A> {
-        self.former_step = state.life.step;
+    pub(super) fn choose(&mut self, state: &mut State<A>, timer: Option<Instant>) -> Work<A> {
         if let Some(reason) = reason_to_stop(self.set, state, timer) {
             state.life.step = Step::Stop;
             return Work::Stop(reason);
@@ -156,6 +141,8 @@ impl<'a, A: Actor> Schedule<'a, A> {
             state.life.current = Some(letter.clone());
             return Work::Letter(letter);
         }
+        // The letter that was due may have been withdrawn.
+        state.life.step = Step::Waiting;
         Work::Heartbeat
     }
 }

@@ -4,7 +4,6 @@ use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Poll, ready};
 
 use futures_util::FutureExt;
 use leasehold::{AcquireError, Lease, Lost};
@@ -98,19 +97,15 @@ impl<A: Actor> Task<A> {
         let mut schedule = Schedule::new(&self.set, alarm);
         loop {
             // 1. Wait for work. Meanwhile the instance is parked, and another task can take it.
-            let work =
-                poll_fn(|cx| match ready!(schedule.poll_work(self.lock()?, &mut held, cx)) {
-                    Ok(work) => Poll::Ready(Ok(work)),
-                    Err(lost) => {
-                        schedule.undo_choice(&mut *self.lock()?);
-                        Poll::Ready(Err(Exit::from(lost)))
-                    }
-                })
+            poll_fn(|cx| schedule.poll_work(self.lock()?, &mut held, cx).map_err(Exit::from))
                 .await?;
-
-            // 2. Run the step.
             let mut instance = held.take().expect("an instance with work is not parked");
             let Instance { actor, cx } = &mut *instance;
+
+            // 2. Choose the step only now. Until here, a lost lease or a slow destructor must consume no letter.
+            let work = schedule.choose(&mut *self.lock()?, cx.plan().timer);
+
+            // 3. Run it.
             match work {
                 Work::Letter(letter) => letter.deliver(actor, cx).await.map_err(Exit::Failed)?,
                 Work::Timer => {

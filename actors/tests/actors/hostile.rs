@@ -4,10 +4,10 @@ use std::cell::Cell;
 use std::panic::resume_unwind;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::task::{self, Wake, Waker};
 
-use leasehold_actors::{CallError, Cause, FailureKind, Step};
+use leasehold_actors::{Call, CallError, Cause, FailureKind, Step};
 use tokio::time::{sleep, timeout};
 
 use crate::harness::{
@@ -175,5 +175,26 @@ fn a_panic_in_the_waker_of_a_caller_costs_the_actor_nothing() {
         assert!(Pin::new(&mut first).poll(&mut task::Context::from_waker(&waker)).is_pending());
         assert_matches!(actors.call("a", Act::Nothing).await, Ok(2));
         assert_matches!(first.await, Ok(1));
+    });
+}
+
+/// Drops a call when it is woken.
+struct Withdraws(Mutex<Option<Call<Act, u32>>>);
+
+impl Wake for Withdraws {
+    fn wake(self: Arc<Self>) {
+        drop(self.0.lock().unwrap().take());
+    }
+}
+
+#[test]
+fn a_message_stays_unread_while_the_waker_of_the_previous_caller_runs() {
+    paused(async {
+        let actors = probes();
+        let mut first = actors.call("a", Act::Nothing);
+        let second = actors.call("a", Act::Nothing);
+        let waker = Waker::from(Arc::new(Withdraws(Mutex::new(Some(second)))));
+        assert!(Pin::new(&mut first).poll(&mut task::Context::from_waker(&waker)).is_pending());
+        assert_matches!(actors.call("a", Act::Nothing).await, Ok(2));
     });
 }

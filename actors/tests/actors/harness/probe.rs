@@ -78,7 +78,7 @@ impl Act {
                 mem::forget(wait);
             }
             Self::Call(key) => {
-                _ = cx.wait(30 * TERM, cx.actors().call(key, Self::Nothing)).await??
+                _ = cx.wait(30 * TERM, cx.actors().call(key, Self::Nothing)).await??;
             }
             Self::Block(gate) => gate.block(),
             Self::Fail => return Err("the database is down".into()),
