@@ -3,8 +3,9 @@
 # shellcheck shell=bash disable=SC2154
 
 # Prints the library's files with `unsafe` outside of comments, except those that only tests and models compile.
+# It omits `mapping.rs`, which only wraps system calls that Miri lacks. Under Miri, those blocks come from the allocator.
 unsafe_files() {
-    grep -rlE '^[^/]*\bunsafe\b' src --exclude={tests,modelled}.rs | sort
+    grep -rlE '^[^/]*\bunsafe\b' src --exclude={tests,modelled}.rs | grep -vxF src/mem/os/mapping.rs | sort
 }
 
 # Prints the library's files that a profile of callgrind names, also for inlined code.
