@@ -82,17 +82,20 @@ impl<'a, A: Actor> Schedule<'a, A> {
         drop(state);
 
         // 3. Reply only now, so that the caller finds the instance idle, and can evict it.
-        if let Some(letter) = &handled {
+        if let Some(letter) = handled {
             contain(|| letter.reply());
+            if let Some(instance) = held {
+                // If the caller has left, the reply is dropped below. Detect a hang there. Step 4 reports a lost lease.
+                _ = instance.cx.begin_step();
+            }
+            contain(|| drop(letter));
         }
 
-        // 4. Start the term. It also covers the destructor of a reply whose caller has left.
-        let polled = match held {
+        // 4. Give the next step a whole term.
+        match held {
             Some(instance) => Poll::Ready(instance.cx.begin_step()),
             None => Poll::Pending,
-        };
-        contain(|| drop(handled));
-        polled
+        }
     }
 
     /// Sets the alarm of an instance without letters. Is ready if its timer, idle timeout or heartbeat is due.

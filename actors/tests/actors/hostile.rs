@@ -7,11 +7,14 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::task::{self, Wake, Waker};
 
-use leasehold_actors::{Call, CallError, Cause, FailureKind, Step};
-use tokio::time::{sleep, timeout};
+use leasehold_actors::{
+    Actors, Call, CallError, Cause, Context, FailureKind, Fatal, Handler, Step,
+};
+use tokio::time::{Duration, sleep, timeout};
 
 use crate::harness::{
-    Act, Name, TERM, World, assert_matches, build, builder, ms, paused, probes, secs,
+    Act, LeaseClock, Name, Probe, TERM, World, assert_matches, build, builder, ms, paused, probes,
+    secs,
 };
 
 #[test]
@@ -196,5 +199,41 @@ fn a_message_stays_unread_while_the_waker_of_the_previous_caller_runs() {
         let waker = Waker::from(Arc::new(Withdraws(Mutex::new(Some(second)))));
         assert!(Pin::new(&mut first).poll(&mut task::Context::from_waker(&waker)).is_pending());
         assert_matches!(actors.call("a", Act::Nothing).await, Ok(2));
+    });
+}
+
+/// A message that is its own reply, and whose drop takes this long on the clock of the leases.
+struct SlowDrop(Arc<LeaseClock>, Duration);
+
+impl Drop for SlowDrop {
+    fn drop(&mut self) {
+        self.0.pass(self.1);
+    }
+}
+
+impl Handler<SlowDrop> for Probe {
+    type Reply = SlowDrop;
+
+    async fn handle(&mut self, _: &Context<Self>, message: SlowDrop) -> Result<SlowDrop, Fatal> {
+        sleep(ms(10)).await;
+        Ok(message)
+    }
+}
+
+#[test]
+fn the_drop_of_an_abandoned_reply_has_a_term_of_its_own() {
+    paused(async {
+        let term = ms(100);
+        for (time, failures) in [(ms(80), 0), (ms(200), 1)] {
+            let clock = Arc::new(LeaseClock::new());
+            let actors = build(Actors::builder("probes", term).leases(clock.leases.clone()));
+            let abandoned = actors.call("a", SlowDrop(clock.clone(), time));
+            let next = actors.call("a", Act::run(move |_| clock.pass(ms(80))));
+            sleep(ms(1)).await;
+            drop(abandoned);
+
+            assert_matches!(next.await, Ok(1));
+            assert_eq!(actors.stats().failures, failures);
+        }
     });
 }
