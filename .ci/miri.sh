@@ -29,5 +29,5 @@ check_miri_suite() {
         unsupported_calls "$profile" | sed 's|$| was called, which Miri does not support|'
     )
     [[ -z $problems ]] || { echo "$problems" >&2; return 1; }
-    echo "tests/miri reaches all $(unsafe_files | wc -l) files with unsafe code"
+    echo "tests/miri reaches all $(unsafe_files | wc -l) files with unsafe code that Miri can run"
 }
