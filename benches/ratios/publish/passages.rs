@@ -200,13 +200,15 @@ pub(super) const SUMMARY: Passage = Passage {
     name: "results",
     lines: &[
         line(
-            "With recurring keys, `LeaseTable` is **{} on one thread** ({} the time of a lease built on `dashmap`), and **{} on two** ({}; against `papaya`, {}). \
+            "With recurring keys, `LeaseTable` is **{} on one thread** ({} the time of a `dashmap` lease), and **{} on two** ({}). \
+             Against `papaya`, it is {} on two ({}). \
              With new keys, which `Leases` is built for, the table is **{}** ({} a locked map's time, on one thread).",
             &[
                 Verdict(Mean("/dashmap")),
                 Multiple(Mean("/dashmap")),
                 Verdict(Mean("_t2/dashmap")),
                 Multiple(Mean("_t2/dashmap")),
+                Verdict(Mean("_t2/papaya")),
                 Multiple(Mean("_t2/papaya")),
                 Verdict(Of("one_off_u64_t1/maps")),
                 Multiple(Of("one_off_u64_t1/maps")),
@@ -214,7 +216,7 @@ pub(super) const SUMMARY: Passage = Passage {
         ),
         line("", &[]),
         line(
-            "For a free key, `Leases` is {} on one thread ({} the fastest keyed lock's time), and {} on two ({}). \
+            "With one `u64` key at a time, `Leases` is {} on one thread ({} the fastest keyed lock's time), and {} on two ({}). \
              On one thread, it is slower than a locked map for {}.",
             &[
                 Verdict(Of("keyed_typical_t1_shared/best")),
