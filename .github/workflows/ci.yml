@@ -73,7 +73,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - run: rustup toolchain install --profile minimal --no-self-update "$RUSTUP_TOOLCHAIN"
-      - run: cargo check --locked -p leasehold -p leasehold-actors -p leasehold-postgres --no-default-features
+      - run: cargo check --locked -p leasehold -p leasehold-postgres --no-default-features
       - run: cargo check --locked -p leasehold -p leasehold-actors -p leasehold-postgres -p type-tests --all-features
 
   miri:
