@@ -11,8 +11,8 @@ use crate::failure::Fatal;
 ///
 /// An instance runs one *step* at a time: [`start`](Self::start), [`Handler::handle`], [`on_timer`](Self::on_timer) or
 /// [`on_stop`](Self::on_stop). Each step has one term, apart from its time in [`Context::wait`]. If it takes longer,
-/// panics or returns an error, the instance ends with a [`Failure`](crate::Failure), and its unread messages go to a
-/// successor.
+/// panics or returns an error, the instance ends with a [`Failure`](crate::Failure), and its unread messages and its timer
+/// go to a successor.
 ///
 /// Revoking the lease is a failure too, so it skips `on_stop`. Use [`Actors::stop`](crate::Actors::stop) instead.
 ///
@@ -71,19 +71,22 @@ pub trait Actor: Sized + Send + 'static {
     ///
     /// # Errors
     ///
-    /// An error rejects all messages that wait for this instance. The next message tries again.
+    /// An error fails the calls that wait for this instance, and the next call tries again at once. For one-way messages and
+    /// a timer, `start` is retried with a backoff of up to ten seconds.
     fn start(cx: &Context<Self>) -> impl Future<Output = Result<Self, Fatal>> + Send;
 
     /// Runs when the [timer](Context::set_timer) is due. It waits for at most one further message.
     ///
     /// # Errors
     ///
-    /// An error ends the instance without `on_stop`.
+    /// An error ends the instance without `on_stop`. A successor runs this again after a backoff, for up to an hour.
     fn on_timer(&mut self, _cx: &Context<Self>) -> impl Future<Output = Result<(), Fatal>> + Send {
         async { Ok(()) }
     }
 
     /// Runs last, and before a successor starts. It does not run after a [`Failure`](crate::Failure).
+    ///
+    /// In a shutdown, it has the rest of the grace period instead of a term.
     ///
     /// # Errors
     ///
@@ -102,7 +105,10 @@ pub trait Handler<M: Send + 'static>: Actor {
     /// What the caller receives, including business errors.
     type Reply: Send + 'static;
 
-    /// Handles a message, in the `tracing` span of its sender. Once begun, this continues even if the caller leaves.
+    /// Handles a message. Once begun, this continues even if the caller leaves.
+    ///
+    /// A call runs in the `tracing` span of its caller. A one-way message runs in a span `send`, which follows from its
+    /// sender's.
     ///
     /// # Errors
     ///
@@ -118,9 +124,9 @@ pub trait Handler<M: Send + 'static>: Actor {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StopReason {
-    /// It has no timer, and no message has arrived for the idle timeout.
+    /// It has no timer, and has had no message for the idle timeout.
     Idle,
-    /// It was idle, and another key needs its place.
+    /// It was idle, and another key needs its slot.
     Evicted,
     /// [`Context::stop`] or [`Actors::stop`](crate::Actors::stop) was called.
     Requested,

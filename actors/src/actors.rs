@@ -7,15 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 use crate::actor::{Actor, Handler};
 use crate::call::Call;
 use crate::error::{SendError, ShutdownError};
 use crate::failure::Failure;
 use crate::mailbox::Mailbox;
+use crate::mailbox::envelope::{Envelope, Kind};
 use crate::mailbox::inbox::StopOutcome;
-use crate::mailbox::letter::{Kind, Letter};
 use crate::set::Set;
 use crate::stats::Stats;
 
@@ -36,7 +35,7 @@ impl<A: Actor> Actors<A> {
         Q: Hash + Eq + ToOwned<Owned: Into<A::Key>> + ?Sized,
         M: Send + 'static,
     {
-        self.post_call(key, Letter::new(Kind::Call, message))
+        self.post_call(key, Kind::Call, message)
     }
 
     /// Sends a message like [`call`](Self::call), but fails with [`NotRunning`](crate::CallError::NotRunning) instead of
@@ -49,42 +48,48 @@ impl<A: Actor> Actors<A> {
         Q: Hash + Eq + ToOwned<Owned: Into<A::Key>> + ?Sized,
         M: Send + 'static,
     {
-        self.post_call(key, Letter::new(Kind::CallIfRunning, message))
+        self.post_call(key, Kind::CallIfRunning, message)
     }
 
-    fn post_call<Q, M>(&self, key: &Q, letter: Arc<Letter<M, A::Reply>>) -> Call<M, A::Reply>
+    fn post_call<Q, M>(&self, key: &Q, kind: Kind, message: M) -> Call<M, A::Reply>
     where
         A: Handler<M, Key: Borrow<Q>>,
         Q: Hash + Eq + ToOwned<Owned: Into<A::Key>> + ?Sized,
         M: Send + 'static,
     {
-        match self.set.post(key, letter.clone()) {
-            Ok(mailbox) => Call::accepted(letter, mailbox),
-            Err(error) => Call::rejected(letter, error),
+        let envelope = Envelope::new(kind, message);
+        match self.set.post(key, kind, envelope.clone()) {
+            Ok(mailbox) => Call::accepted(envelope, mailbox),
+            Err(error) => Call::rejected(envelope, error),
         }
     }
 
     /// Puts a one-way message into the key's mailbox at once, from any thread, and starts the actor if necessary. The reply
     /// is dropped.
     ///
+    /// If `start` fails, the message waits in order while that is retried with a backoff, for up to the
+    /// [idle timeout](crate::Builder::idle_timeout) or an hour. A message that is dropped then, or in a shutdown, is
+    /// [reported](crate::FailureKind::MessagesDropped) with its key, and counted in [`Stats::lost_messages`].
+    ///
+    /// A [distributed](crate::Builder::distributed) set starts no actor for a one-way message.
+    ///
     /// # Errors
     ///
-    /// `MailboxFull`, `TooManyActors` or `Closed`, with the message. An accepted message is still lost if the actor cannot
-    /// start, or in a shutdown. [`Stats::lost_messages`] counts those.
-    #[expect(clippy::missing_panics_doc, reason = "a rejected letter always has its message")]
+    /// `MailboxFull`, `TooManyActors`, `NotLocal` or `Closed`, with the message.
+    #[expect(clippy::missing_panics_doc, reason = "a rejected envelope always has its message")]
     pub fn send<Q, M>(&self, key: &Q, message: M) -> Result<(), SendError<M>>
     where
         A: Handler<M, Key: Borrow<Q>>,
         Q: Hash + Eq + ToOwned<Owned: Into<A::Key>> + ?Sized,
         M: Send + 'static,
     {
-        let letter = Letter::new(Kind::Send, message);
-        let Err(error) = self.set.post(key, letter.clone()) else { return Ok(()) };
-        let message = letter.take_message().expect("the letter is in no mailbox");
+        let envelope = Envelope::new(Kind::Send, message);
+        let Err(error) = self.set.post(key, Kind::Send, envelope.clone()) else { return Ok(()) };
+        let message = envelope.take_message().expect("the envelope is in no mailbox");
         Err(SendError::new(message, error))
     }
 
-    /// Stops the key's instance after the messages that it has by now. Later ones go to a successor.
+    /// Stops the key's instance after the messages that it has by now, and ends its timer. Later messages go to a successor.
     ///
     /// The request is made at once. Await the result to wait for `on_stop`, and to learn whether there was an instance. An
     /// actor stops itself with [`Context::stop`](crate::Context::stop).
@@ -110,8 +115,11 @@ impl<A: Actor> Actors<A> {
         });
         async move {
             let Some((key, outcome)) = requested else { return Ok(false) };
-            let outcome = outcome.await.expect("a mailbox settles all requests before its removal");
-            outcome.map_err(|failure| failure.with_key(key))
+            match outcome.await.expect("a mailbox settles all requests before its removal") {
+                StopOutcome::Stopped => Ok(true),
+                StopOutcome::NotStarted => Ok(false),
+                StopOutcome::Failed(fault) => Err(fault.with_key(key)),
+            }
         }
     }
 
@@ -122,13 +130,13 @@ impl<A: Actor> Actors<A> {
             return None;
         }
         let outcome = state.inbox.request_stop();
-        let nudge = state.wake(Instant::now(), Duration::ZERO);
+        let action = state.wake_urgently(&self.set.watchdog);
         drop(state);
-        self.set.nudge(mailbox, nudge);
+        self.set.perform(mailbox, action);
         Some(outcome)
     }
 
-    /// Returns whether the key has an instance, including one that starts or stops.
+    /// Returns whether the key has an instance, including one that starts, stops or waits for a backoff.
     pub fn contains<Q: Hash + Eq + ?Sized>(&self, key: &Q) -> bool
     where
         A::Key: Borrow<Q>,
@@ -167,12 +175,13 @@ impl<A: Actor> Actors<A> {
 
     /// Rejects new messages, also those between actors, and stops every instance.
     ///
-    /// Unread messages are handled during the first half of `grace`. The rest are rejected, which leaves time for
-    /// `on_stop`. Instances that still run at the end of `grace` are cancelled.
+    /// Unread messages are handled during the first half of `grace`. Then the rest are rejected, and each
+    /// [`wait`](crate::Context::wait) outside `on_stop` times out. `on_stop` has until the end of `grace` instead of a term,
+    /// and ends the timer. Instances that still run then are cancelled. A grace of over a year is cut to that.
     ///
     /// # Errors
     ///
-    /// [`ShutdownError`], with the failures and the lost one-way messages since the first call.
+    /// [`ShutdownError`], with the failures, and the lost one-way messages and timers, since the first call.
     ///
     /// # Cancel safety
     ///

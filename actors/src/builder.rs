@@ -42,7 +42,9 @@ impl<A: Actor> Actors<A> {
 }
 
 impl<A: Actor> Builder<A> {
-    /// Sets how long after the arrival of its last message an actor without a timer stops. Default: two minutes.
+    /// Sets how long after the end of its last message an actor without a timer stops. Default: two minutes.
+    ///
+    /// One-way messages wait this long for a `start` that fails, or an hour at most.
     pub fn idle_timeout(mut self, time: Duration) -> Self {
         self.settings.idle_timeout = time.min(LONGEST);
         self
@@ -50,10 +52,11 @@ impl<A: Actor> Builder<A> {
 
     /// Sets how many instances can run at once. Default: no limit.
     ///
-    /// At the limit, a new key evicts the least recently used of a sample of idle instances, and starts once a place is
-    /// free. If the sample has none, its message gets [`TooManyActors`](crate::CallError::TooManyActors).
+    /// At the limit, a new key evicts the least recently used of a sample of idle instances without a timer, and
+    /// starts once that has stopped. If the sample has none, its message gets [`TooManyActors`](crate::CallError::TooManyActors).
     ///
-    /// An instance counts until its `on_stop` has ended, so a call from there to a new key can be rejected too.
+    /// An instance counts until its `on_stop` has ended, so a call from there to a key that is not running can be
+    /// rejected too. Save before such a call.
     pub fn max_actors(mut self, limit: usize) -> Self {
         self.settings.max_actors = limit;
         self
@@ -65,7 +68,8 @@ impl<A: Actor> Builder<A> {
         self
     }
 
-    /// Sets a function that receives each failure. Default: a warning through `tracing`.
+    /// Sets a function that receives each failure, and each report of dropped one-way messages or of a dropped timer.
+    /// Default: a warning through `tracing`.
     ///
     /// Both run in the span of the message that has caused the failure, if there is one. They must not block, as that
     /// stalls the task that detects the hangs of the whole set.
@@ -89,21 +93,26 @@ impl<A: Actor> Builder<A> {
     /// `address`, so that they can forward it. Each process needs an address of its own, and each actor type a namespace
     /// of its own in the backend.
     ///
-    /// - A one-way message to a key that another process runs is lost.
+    /// - [`send`](Actors::send) reaches only an instance that runs here. Otherwise it returns the message with
+    ///   [`NotLocal`](crate::CallError::NotLocal).
     /// - `stop`, `contains`, `keys` and `call_if_running` see only this process.
-    /// - A remote key needs a local place while the backend is asked, so at [`max_actors`](Self::max_actors) it evicts.
+    /// - A remote key needs a local slot while the backend is asked, so at [`max_actors`](Self::max_actors) it evicts.
     /// - Idle instances send a heartbeat once per term. If the executor blocks for a few terms, the process loses its keys.
     pub fn distributed(mut self, leases: Leases<A::Key>, address: impl Into<Arc<str>>) -> Self {
         self.address = Some(address.into());
-        self.settings.heartbeat = Some(self.settings.term);
+        self.settings.heartbeat = Some(self.settings.term.min(LONGEST));
         self.leases(leases)
     }
 
     /// Creates the set, whose tasks run on the current runtime. Every actor can read `shared`.
     ///
+    /// On a multi-thread runtime, the set has one thread of its own. It wakes a worker four times per term, so that tokio's
+    /// timers and sockets keep working while a step blocks another one.
+    ///
     /// # Panics
     ///
-    /// Panics outside a tokio runtime, if that was built without `enable_time`, and if the term or a limit is zero.
+    /// Panics outside a tokio runtime, if that was built without `enable_time`, if the term or a limit is zero, and if
+    /// the thread cannot be spawned.
     #[track_caller]
     pub fn build(self, shared: A::Shared) -> Actors<A> {
         let Self { settings, leases, address } = self;

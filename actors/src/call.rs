@@ -10,8 +10,8 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::error::CallError;
 use crate::mailbox::AnyMailbox;
-use crate::mailbox::letter::Letter;
-use crate::time::{after, poll_budget};
+use crate::mailbox::envelope::Envelope;
+use crate::time::{deadline, poll_budget};
 
 /// A future for the reply to a message of type `M`, which has been sent. Created by [`Actors::call`](crate::Actors::call).
 ///
@@ -24,8 +24,8 @@ use crate::time::{after, poll_budget};
 // It borrows nothing and names no trait of an actor, or the compiler could not prove that tasks which await it are `Send`.
 #[must_use = "dropping a call withdraws its message"]
 pub struct Call<M, R> {
-    letter: Arc<Letter<M, R>>,
-    /// `None` if the letter was rejected at once, or the call has completed.
+    envelope: Arc<Envelope<M, R>>,
+    /// `None` if the envelope was rejected at once, or the call has completed.
     mailbox: Option<Arc<dyn AnyMailbox>>,
     limit: Limit,
 }
@@ -39,13 +39,13 @@ enum Limit {
 }
 
 impl<M, R> Call<M, R> {
-    pub(crate) fn accepted(letter: Arc<Letter<M, R>>, mailbox: Arc<dyn AnyMailbox>) -> Self {
-        Self { letter, mailbox: Some(mailbox), limit: Limit::None }
+    pub(crate) fn accepted(envelope: Arc<Envelope<M, R>>, mailbox: Arc<dyn AnyMailbox>) -> Self {
+        Self { envelope, mailbox: Some(mailbox), limit: Limit::None }
     }
 
-    pub(crate) fn rejected(letter: Arc<Letter<M, R>>, error: CallError) -> Self {
-        letter.complete(Some(error));
-        Self { letter, mailbox: None, limit: Limit::None }
+    pub(crate) fn rejected(envelope: Arc<Envelope<M, R>>, error: CallError) -> Self {
+        envelope.complete(Err(error));
+        Self { envelope, mailbox: None, limit: Limit::None }
     }
 
     /// Withdraws the message if it has not begun within `limit`, and fails with [`CallError::NotBegun`].
@@ -53,17 +53,17 @@ impl<M, R> Call<M, R> {
     /// A message that has begun is bounded by the actor's lease instead. So unlike an outer timeout, this leaves no doubt
     /// about the effect, and an overloaded actor wastes no time on callers that are about to leave.
     ///
-    /// This uses a timer of tokio, so the call must be polled in a runtime.
+    /// This uses a timer of tokio, so the call must be polled in a runtime. A limit of over a year is cut to that.
     pub fn max_wait(mut self, limit: Duration) -> Self {
-        let deadline = after(limit);
-        self.letter.set_deadline(deadline);
+        let deadline = deadline(limit);
+        self.envelope.set_deadline(deadline);
         self.limit = Limit::Set(deadline);
         self
     }
 
     /// Takes the message back, unless it has begun. After `(&mut call).await` has failed, this lets you retry or forward it.
     pub fn into_message(self) -> Option<M> {
-        self.letter.take_message()
+        self.envelope.take_message()
     }
 
     /// Is ready once, when the limit has passed.
@@ -77,9 +77,9 @@ impl<M, R> Call<M, R> {
         Poll::Ready(())
     }
 
-    /// Removes the letter from its mailbox if it is unread, and returns that mailbox.
+    /// Removes the envelope from its mailbox if it is unread, and returns that mailbox.
     fn withdraw(&mut self) -> Option<Arc<dyn AnyMailbox>> {
-        let address = Arc::as_ptr(&self.letter).addr();
+        let address = Arc::as_ptr(&self.envelope).addr();
         self.mailbox.take_if(|mailbox| mailbox.withdraw(address))
     }
 }
@@ -92,17 +92,17 @@ impl<M, R> Future for Call<M, R> {
             // Yield now and then, or a caller that retries at once would keep the actor from running.
             ready!(poll_budget(cx));
         }
-        if let Poll::Ready(outcome) = Letter::poll_outcome(&mut self.letter, cx.waker()) {
+        if let Poll::Ready(outcome) = Envelope::poll_outcome(&mut self.envelope, cx.waker()) {
             self.mailbox = None;
             return Poll::Ready(outcome);
         }
         ready!(self.poll_limit(cx));
         match self.withdraw() {
             Some(mailbox) => {
-                mailbox.counters().rejections.add_one();
+                mailbox.counters().rejections.add(1);
                 Poll::Ready(Err(CallError::NotBegun))
             }
-            // Another thread has taken the letter, and will complete it.
+            // Another thread has taken the envelope, and will complete it.
             None => Poll::Pending,
         }
     }

@@ -2,8 +2,10 @@
 
 use std::fmt;
 use std::future::pending;
+use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::future::{Either, select};
 use leasehold::{Lease, Lost, Token, Watch};
 use parking_lot::Mutex;
 use tokio::time::error::Elapsed;
@@ -11,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::actor::Actor;
 use crate::actors::Actors;
-use crate::time::after;
+use crate::time::{after, deadline};
 
 /// An instance's key, lease and timer. Every step receives it.
 // All methods take `&self`, so that `cx.wait(limit, cx.shared().load(cx.key()))` compiles.
@@ -26,20 +28,24 @@ struct State<A: Actor> {
     lease: Lease<A::Key>,
     /// The deadlines of the pending calls of `wait`.
     waits: Vec<Instant>,
+    /// The step is `on_stop`.
+    is_stopping: bool,
     plan: Plan,
 }
 
 /// What the steps of an instance have asked for.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 pub(crate) struct Plan {
     pub(crate) timer: Option<Instant>,
     pub(crate) wants_stop: bool,
 }
 
 impl<A: Actor> Context<A> {
-    pub(crate) fn new(actors: Actors<A>, lease: Lease<A::Key>) -> Self {
+    /// Creates the context of an instance that inherits `timer`.
+    pub(crate) fn new(actors: Actors<A>, lease: Lease<A::Key>, timer: Option<Instant>) -> Self {
         let watch = lease.watch();
-        let state = State { lease, waits: Vec::new(), plan: Plan::default() };
+        let plan = Plan { timer, wants_stop: false };
+        let state = State { lease, waits: Vec::new(), is_stopping: false, plan };
         Self { actors, watch, state: Mutex::new(state) }
     }
 
@@ -77,7 +83,10 @@ impl<A: Actor> Context<A> {
     ///
     /// # Errors
     ///
-    /// [`Elapsed`] after the limit. If the lease is lost, this never returns, and the step is cancelled.
+    /// [`Elapsed`] after the limit, or a year at most. Outside `on_stop`, also once half of the grace of a
+    /// [shutdown](Actors::shutdown) has passed. Put that error into the reply, as a step that returns it skips `on_stop`.
+    ///
+    /// If the lease is lost, this never returns, and the step is cancelled.
     ///
     /// # Cancel safety
     ///
@@ -87,9 +96,15 @@ impl<A: Actor> Context<A> {
         limit: Duration,
         event: F,
     ) -> Result<F::Output, Elapsed> {
-        let extension = Extension::new(self, after(limit));
+        let extension = Extension::new(self, deadline(limit));
         if self.watch.check().is_ok() {
-            let result = timeout_at(extension.deadline, event).await;
+            let result = {
+                let event = pin!(timeout_at(extension.deadline, event));
+                match select(event, pin!(self.time_out_in_shutdown())).await {
+                    Either::Left((result, _)) => result,
+                    Either::Right((elapsed, _)) => Err(elapsed),
+                }
+            };
             drop(extension);
             if self.watch.check().is_ok() {
                 return result;
@@ -99,6 +114,14 @@ impl<A: Actor> Context<A> {
         pending().await
     }
 
+    /// Ends a wait that would keep `on_stop` from running within the grace period.
+    async fn time_out_in_shutdown(&self) -> Elapsed {
+        if self.state.lock().is_stopping {
+            return pending().await;
+        }
+        self.actors.set.grace.time_out_at_half().await
+    }
+
     /// Gives the step a whole term again, and returns the fencing token. Call it between the parts of a long step.
     ///
     /// # Errors
@@ -106,7 +129,8 @@ impl<A: Actor> Context<A> {
     /// [`Lost`] if the lease has ended. Return it with `?`.
     pub fn renew(&self) -> Result<Token, Lost> {
         let mut state = self.state.lock();
-        let Some(last_deadline) = state.waits.iter().max() else {
+        let grace_end = if state.is_stopping { self.actors.set.grace.end() } else { None };
+        let Some(last_deadline) = state.waits.iter().copied().chain(grace_end).max() else {
             return state.lease.renew();
         };
         // Add a term, so that a late poll can still report the timeout.
@@ -116,7 +140,11 @@ impl<A: Actor> Context<A> {
 
     /// Schedules one run of [`Actor::on_timer`] after `delay`. This replaces any earlier setting, as a watchdog needs.
     ///
-    /// While the timer is set, the idle timeout does not apply. An eviction prefers actors without a timer.
+    /// While the timer is set, the actor is neither stopped as idle nor evicted.
+    ///
+    /// The timer belongs to the key. After a failure, a successor starts and inherits it, without the changes of the step
+    /// that failed. It ends with a stop or a shutdown, so it does not outlive the process. It is
+    /// [dropped](crate::FailureKind::TimerDropped) once `start` or `on_timer` has failed for an hour.
     pub fn set_timer(&self, delay: Duration) {
         self.state.lock().plan.timer = Some(after(delay));
     }
@@ -136,7 +164,8 @@ impl<A: Actor> Context<A> {
         self.state.lock().plan.timer = None;
     }
 
-    /// Stops the instance after this step, or in `start` after its first message. Unread messages go to a successor.
+    /// Stops the instance after this step, or in `start` after its first message, and ends the timer. Unread messages go to a
+    /// successor.
     pub fn stop(&self) {
         self.state.lock().plan.wants_stop = true;
     }
@@ -145,6 +174,15 @@ impl<A: Actor> Context<A> {
     pub(crate) fn begin_step(&mut self) -> Result<(), Lost> {
         self.state.get_mut().lease.renew()?;
         Ok(())
+    }
+
+    /// Makes the step that has begun `on_stop`, which has the rest of the grace period in a shutdown.
+    pub(crate) fn begin_stop(&mut self) {
+        self.state.get_mut().is_stopping = true;
+        if self.actors.set.grace.end().is_some() {
+            // The lease is checked after the step.
+            _ = self.renew();
+        }
     }
 
     /// Checks the lease after a step, and keeps it until the next one.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
+use crossbeam_utils::CachePadded;
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 use parking_lot::{Mutex, MutexGuard};
@@ -24,21 +25,17 @@ const BUCKETS_MIN: usize = 16;
 
 pub(crate) struct Directory<A: Actor> {
     hasher: RandomState,
-    stripes: Box<[Padded<Mutex<Stripe<A>>>]>,
+    stripes: Box<[CachePadded<Mutex<Stripe<A>>>]>,
     /// The stripe that is sampled next. It is only a hint, so its operations are relaxed.
     next_stripe: AtomicUsize,
 }
-
-/// Keeps two stripes out of one pair of cache lines.
-#[repr(align(128))]
-struct Padded<T>(T);
 
 impl<A: Actor> Directory<A> {
     pub(crate) fn new() -> Self {
         let stripe = || Stripe { mailboxes: HashTable::new(), next_bucket: 0 };
         Self {
             hasher: RandomState::default(),
-            stripes: (0..STRIPES).map(|_| Padded(Mutex::new(stripe()))).collect(),
+            stripes: (0..STRIPES).map(|_| CachePadded::new(Mutex::new(stripe()))).collect(),
             next_stripe: AtomicUsize::new(0),
         }
     }
@@ -51,7 +48,7 @@ impl<A: Actor> Directory<A> {
     pub(crate) fn stripe(&self, hash: u64) -> MutexGuard<'_, Stripe<A>> {
         // The table uses the highest and the lowest bits, so mix them, or they would be alike within a stripe.
         let mixed = (hash ^ (hash >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        self.stripes[(mixed >> (u64::BITS - STRIPE_BITS)) as usize].0.lock()
+        self.stripes[(mixed >> (u64::BITS - STRIPE_BITS)) as usize].lock()
     }
 
     pub(crate) fn get<Q: Hash + Eq + ?Sized>(&self, key: &Q) -> Option<Arc<Mailbox<A>>>
@@ -66,7 +63,7 @@ impl<A: Actor> Directory<A> {
     pub(crate) fn all(&self) -> impl Iterator<Item = Arc<Mailbox<A>>> {
         self.stripes
             .iter()
-            .flat_map(|stripe| Vec::from_iter(stripe.0.lock().mailboxes.iter().cloned()))
+            .flat_map(|stripe| Vec::from_iter(stripe.lock().mailboxes.iter().cloned()))
     }
 
     /// Returns up to `count` mailboxes that have a rank, with that rank.
@@ -82,7 +79,7 @@ impl<A: Actor> Directory<A> {
         let first = self.next_stripe.load(Relaxed);
         for offset in 0..STRIPES {
             let index = (first + offset) % STRIPES;
-            let mut stripe = self.stripes[index].0.lock();
+            let mut stripe = self.stripes[index].lock();
             for _ in 0..count.min(stripe.mailboxes.len()) {
                 let mailbox = stripe.next_in_turn();
                 if let Some(rank) = rank_of(mailbox) {

@@ -20,7 +20,7 @@ pub enum CallError {
     NotBegun,
     /// The actor's mailbox is full.
     MailboxFull,
-    /// `max_actors` are running, and no idle one was found.
+    /// `max_actors` are running, and no idle one without a timer was found.
     TooManyActors,
     /// [`call_if_running`](crate::Actors::call_if_running) found no instance, or that ended before the message began.
     NotRunning,
@@ -30,6 +30,9 @@ pub enum CallError {
         /// What that process has passed to [`Builder::distributed`](crate::Builder::distributed).
         address: Arc<str>,
     },
+    /// [`send`](crate::Actors::send) found no instance in this process of a [distributed](crate::Builder::distributed) set.
+    /// Use [`call`](crate::Actors::call), which starts the actor or returns the address of its process.
+    NotLocal,
     /// A shutdown has begun, or the runtime was dropped.
     Closed,
 }
@@ -55,6 +58,9 @@ impl fmt::Display for CallError {
             Self::TooManyActors => f.write_str("too many actors are busy"),
             Self::NotRunning => f.write_str("the actor is not running"),
             Self::Elsewhere { address } => write!(f, "the actor runs on {address}"),
+            Self::NotLocal => f.write_str(
+                "the actor does not run in this process: use `call`, which starts it or returns its address",
+            ),
             Self::Closed => f.write_str("the actors are shutting down"),
         }
     }
@@ -103,12 +109,18 @@ pub struct ShutdownError<K> {
     pub failures: Vec<Failure<K>>,
     /// The one-way messages that were dropped unread.
     pub lost_messages: u64,
+    /// The timers of keys that did not get to `on_stop`.
+    pub lost_timers: u64,
 }
 
 impl<K: fmt::Debug> fmt::Display for ShutdownError<K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} actors did not stop cleanly", self.failures.len())?;
-        write!(f, ", and {} messages were lost", self.lost_messages)?;
+        write!(
+            f,
+            ", and {} messages and {} timers were lost",
+            self.lost_messages, self.lost_timers
+        )?;
         if let Some(first) = self.failures.first() {
             write!(f, "; {first}")?;
         }

@@ -19,7 +19,7 @@ struct Metric {
     read: fn(&Stats) -> u64,
 }
 
-const METRICS: [Metric; 6] = [
+const METRICS: [Metric; 7] = [
     Metric {
         name: "leasehold.actors.running",
         kind: Kind::Gauge,
@@ -55,6 +55,12 @@ const METRICS: [Metric; 6] = [
         kind: Kind::Counter,
         description: "One-way messages that were accepted, and dropped unread.",
         read: |stats| stats.lost_messages,
+    },
+    Metric {
+        name: "leasehold.actors.lost_timers",
+        kind: Kind::Counter,
+        description: "Timers that were dropped without a run or a stop.",
+        read: |stats| stats.lost_timers,
     },
 ];
 

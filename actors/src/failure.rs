@@ -1,4 +1,4 @@
-//! Why an instance has ended without finishing `on_stop`.
+//! Why an instance has ended without finishing `on_stop`, and what a key has given up.
 
 use std::error::Error;
 use std::fmt;
@@ -11,6 +11,9 @@ use leasehold::{Cause, Lost};
 pub type Fatal = Box<dyn Error + Send + Sync>;
 
 /// The end of an instance that has not finished `on_stop`. Its unsaved state is lost.
+///
+/// [`on_failure`](crate::Builder::on_failure) also receives one when a key drops
+/// [one-way messages](FailureKind::MessagesDropped) or its [timer](FailureKind::TimerDropped).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Failure<K> {
@@ -22,8 +25,14 @@ pub struct Failure<K> {
     pub kind: FailureKind,
 }
 
-impl Failure<()> {
-    /// Adds the key. Failures are recorded under locks, where a key must not be cloned.
+/// A [`Failure`] without its key. Failures are recorded under locks, where a key must not be cloned.
+#[derive(Clone)]
+pub(crate) struct Fault {
+    pub(crate) step: Step,
+    pub(crate) kind: FailureKind,
+}
+
+impl Fault {
     pub(crate) fn with_key<K>(self, key: K) -> Failure<K> {
         Failure { key, step: self.step, kind: self.kind }
     }
@@ -53,7 +62,7 @@ pub enum Step {
     Waiting,
 }
 
-/// What has ended an instance.
+/// What has ended an instance, or what its key has dropped.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum FailureKind {
@@ -65,6 +74,42 @@ pub enum FailureKind {
     Lost(Cause),
     /// The grace period of a shutdown passed, or the runtime was dropped.
     Cancelled,
+    /// One-way messages were accepted, and will never be handled. Only `on_failure` receives this.
+    #[non_exhaustive]
+    MessagesDropped {
+        /// How many.
+        count: u64,
+        /// Why.
+        reason: DropReason,
+    },
+    /// The timer will never run, and no `on_stop` has run instead. Only `on_failure` receives this.
+    #[non_exhaustive]
+    TimerDropped {
+        /// Why.
+        reason: DropReason,
+    },
+}
+
+/// Why a key has dropped one-way messages or its timer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DropReason {
+    /// `start` or `on_timer` has failed for as long as it is retried.
+    KeptFailing,
+    /// Another process got the key before a successor did.
+    Elsewhere,
+    /// The set was shut down, or the runtime was dropped.
+    Shutdown,
+}
+
+impl fmt::Display for DropReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::KeptFailing => "the actor kept failing",
+            Self::Elsewhere => "the actor has moved to another process",
+            Self::Shutdown => "the actors were shut down",
+        })
+    }
 }
 
 impl From<Fatal> for FailureKind {
@@ -96,6 +141,10 @@ impl fmt::Display for FailureKind {
             Self::Panic(message) => write!(f, "it panicked: {message}"),
             Self::Lost(cause) => write!(f, "it lost its lease, as {cause}"),
             Self::Cancelled => f.write_str("it was cancelled by a shutdown"),
+            Self::MessagesDropped { count, reason } => {
+                write!(f, "{count} one-way messages were dropped, as {reason}")
+            }
+            Self::TimerDropped { reason } => write!(f, "its timer was dropped, as {reason}"),
         }
     }
 }

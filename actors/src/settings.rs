@@ -22,6 +22,10 @@ pub(crate) struct Settings<K> {
 }
 
 impl<K> Settings<K> {
+    pub(crate) fn is_distributed(&self) -> bool {
+        self.heartbeat.is_some()
+    }
+
     /// Returns for how long an instance keeps its lease between two steps.
     pub(crate) fn rest_limit(&self) -> Duration {
         match self.heartbeat {

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stats {
-    /// Instances, including those that start or stop.
+    /// Instances, including those that start, stop or wait for a backoff.
     pub running: usize,
     /// Calls of `start`.
     pub starts: u64,
@@ -23,6 +23,8 @@ pub struct Stats {
     pub rejections: u64,
     /// One-way messages that were accepted, and dropped before they began.
     pub lost_messages: u64,
+    /// Timers that were dropped without a run or a stop.
+    pub lost_timers: u64,
 }
 
 /// The totals of [`Stats`].
@@ -33,6 +35,7 @@ pub(crate) struct Counters {
     pub(crate) evictions: Counter,
     pub(crate) rejections: Counter,
     pub(crate) lost_messages: Counter,
+    pub(crate) lost_timers: Counter,
 }
 
 impl Counters {
@@ -44,6 +47,7 @@ impl Counters {
             evictions: self.evictions.get(),
             rejections: self.rejections.get(),
             lost_messages: self.lost_messages.get(),
+            lost_timers: self.lost_timers.get(),
         }
     }
 }
@@ -53,8 +57,10 @@ impl Counters {
 pub(crate) struct Counter(AtomicU64);
 
 impl Counter {
-    pub(crate) fn add_one(&self) {
-        self.0.fetch_add(1, Relaxed);
+    pub(crate) fn add(&self, count: u64) {
+        if count > 0 {
+            self.0.fetch_add(count, Relaxed);
+        }
     }
 
     pub(crate) fn get(&self) -> u64 {

@@ -1,85 +1,126 @@
-//! The unread letters of a key, and the requests to stop that stand between them.
+//! The unread messages of a key, and the requests to stop that stand between them.
 
 use std::collections::VecDeque;
 use std::mem;
 
 use tokio::sync::oneshot;
 
-use super::letter::SharedLetter;
+use super::envelope::{Kind, SharedEnvelope};
 use crate::actor::Actor;
-use crate::failure::Failure;
+use crate::failure::Fault;
 
-/// An empty inbox keeps room for this many letters, and frees the rest after a burst.
+/// An empty inbox keeps room for this many messages, and frees the rest after a burst.
 const SPARE_CAPACITY: usize = 16;
 
-/// What [`Actors::stop`](crate::Actors::stop) returns, without the key.
-pub(crate) type StopOutcome = Result<bool, Failure<()>>;
+/// How an instance has ended, for those who have asked it to stop.
+#[derive(Clone)]
+pub(crate) enum StopOutcome {
+    /// It has finished `on_stop`.
+    Stopped,
+    /// It has never started in this process.
+    NotStarted,
+    Failed(Fault),
+}
 
 pub(crate) struct Inbox<A: Actor> {
-    /// The oldest letter. Most inboxes never have a second, so this saves an allocation and a cache miss.
-    first: Option<SharedLetter<A>>,
-    /// The letters behind `first`.
-    rest: VecDeque<SharedLetter<A>>,
+    /// The oldest message. Most inboxes never have a second, so this saves an allocation and a cache miss.
+    first: Option<SharedEnvelope<A>>,
+    /// The messages behind `first`.
+    rest: VecDeque<SharedEnvelope<A>>,
+    /// So many of the oldest messages are known to be one-way. So a failed start does not scan the backlog again.
+    known_sends: usize,
     /// The oldest comes first.
     stop_requests: Vec<StopRequest>,
 }
 
 struct StopRequest {
-    /// How many of the unread letters were sent before it.
-    letters_ahead: usize,
+    /// How many of the unread messages were sent before it.
+    messages_ahead: usize,
     outcome: oneshot::Sender<StopOutcome>,
 }
 
 impl<A: Actor> Inbox<A> {
     pub(crate) fn new() -> Self {
-        Self { first: None, rest: VecDeque::new(), stop_requests: Vec::new() }
+        Self { first: None, rest: VecDeque::new(), known_sends: 0, stop_requests: Vec::new() }
     }
 
-    pub(crate) fn has_letter(&self) -> bool {
+    pub(crate) fn has_message(&self) -> bool {
         self.first.is_some()
     }
 
     pub(crate) fn len(&self) -> usize {
-        usize::from(self.has_letter()) + self.rest.len()
+        usize::from(self.has_message()) + self.rest.len()
     }
 
-    pub(crate) fn letters(&self) -> impl Iterator<Item = &SharedLetter<A>> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &SharedEnvelope<A>> {
         self.first.iter().chain(&self.rest)
     }
 
-    pub(crate) fn push(&mut self, letter: SharedLetter<A>) {
+    pub(crate) fn push(&mut self, envelope: SharedEnvelope<A>) {
         match self.first {
-            None => self.first = Some(letter),
-            Some(_) => self.rest.push_back(letter),
+            None => self.first = Some(envelope),
+            Some(_) => self.rest.push_back(envelope),
         }
     }
 
-    /// Removes the letter at `index`. Every letter leaves through this, so that the requests to stop keep their positions.
-    pub(crate) fn remove(&mut self, index: usize) -> Option<SharedLetter<A>> {
-        let letter = match index {
+    /// Returns a message that has not begun to the front. There must be no request to stop.
+    pub(crate) fn put_back(&mut self, envelope: SharedEnvelope<A>) {
+        debug_assert!(!self.has_stop_request());
+        if let Some(second) = self.first.replace(envelope) {
+            self.rest.push_front(second);
+        }
+        self.known_sends = 0;
+    }
+
+    /// Removes the message at `index`. Every message leaves through this, so that the positions stay right.
+    pub(crate) fn remove(&mut self, index: usize) -> Option<SharedEnvelope<A>> {
+        let envelope = match index {
             0 => mem::replace(&mut self.first, self.rest.pop_front()),
             _ => self.rest.remove(index - 1),
         };
+        if index < self.known_sends {
+            self.known_sends -= 1;
+        }
         for request in &mut self.stop_requests {
-            if index < request.letters_ahead {
-                request.letters_ahead -= 1;
+            if index < request.messages_ahead {
+                request.messages_ahead -= 1;
             }
         }
-        if self.rest.is_empty() && self.rest.capacity() > SPARE_CAPACITY {
+        if self.rest.capacity() > SPARE_CAPACITY && self.rest.is_empty() {
             self.rest.shrink_to(SPARE_CAPACITY);
         }
-        letter
+        envelope
     }
 
-    /// Removes up to `count` of the oldest letters.
-    pub(crate) fn take_oldest(&mut self, count: usize) -> Vec<SharedLetter<A>> {
+    /// Removes up to `count` of the oldest messages.
+    pub(crate) fn take_oldest(&mut self, count: usize) -> Vec<SharedEnvelope<A>> {
         (0..count).map_while(|_| self.remove(0)).collect()
     }
 
-    /// Queues a request to stop behind the present letters.
+    pub(crate) fn take_all(&mut self) -> Vec<SharedEnvelope<A>> {
+        self.take_oldest(self.len())
+    }
+
+    /// Removes the messages that have a caller. There must be no request to stop.
+    pub(crate) fn take_calls(&mut self) -> Vec<SharedEnvelope<A>> {
+        debug_assert!(!self.has_stop_request());
+        let unknown = self.known_sends..self.len();
+        let newest_first = Vec::from_iter(unknown.rev().filter_map(|index| self.remove(index)));
+        let mut calls = Vec::new();
+        for envelope in newest_first.into_iter().rev() {
+            match envelope.kind() {
+                Kind::Send => self.push(envelope),
+                Kind::Call | Kind::CallIfRunning => calls.push(envelope),
+            }
+        }
+        self.known_sends = self.len();
+        calls
+    }
+
+    /// Queues a request to stop behind the present messages.
     pub(crate) fn request_stop(&mut self) -> oneshot::Receiver<StopOutcome> {
         let (outcome, receiver) = oneshot::channel();
-        self.stop_requests.push(StopRequest { letters_ahead: self.len(), outcome });
+        self.stop_requests.push(StopRequest { messages_ahead: self.len(), outcome });
         receiver
     }
 
@@ -87,21 +128,23 @@ impl<A: Actor> Inbox<A> {
         !self.stop_requests.is_empty()
     }
 
-    /// Returns whether a request to stop comes before all letters.
+    /// Returns whether a request to stop comes before all messages.
     pub(crate) fn is_stop_next(&self) -> bool {
-        self.stop_requests.first().is_some_and(|request| request.letters_ahead == 0)
+        self.stop_requests.first().is_some_and(|request| request.messages_ahead == 0)
     }
 
     /// Removes the requests to stop that are settled when an instance ends with `outcome`.
     ///
-    /// All learn of a failure. After a clean stop, a request with letters ahead of it waits for the successor.
+    /// All learn of a failure. Otherwise, a request with messages ahead of it waits for the successor.
     pub(crate) fn settle_stop_requests(
         &mut self,
         outcome: &StopOutcome,
     ) -> Vec<oneshot::Sender<StopOutcome>> {
         let settled = match outcome {
-            Ok(_) => self.stop_requests.partition_point(|request| request.letters_ahead == 0),
-            Err(_) => self.stop_requests.len(),
+            StopOutcome::Failed(_) => self.stop_requests.len(),
+            StopOutcome::Stopped | StopOutcome::NotStarted => {
+                self.stop_requests.partition_point(|request| request.messages_ahead == 0)
+            }
         };
         self.stop_requests.drain(..settled).map(|request| request.outcome).collect()
     }

@@ -1,62 +1,71 @@
 //! What the senders, the supervisor and the task of one key share.
 //!
-//! A mailbox belongs to its key, and outlives the key's instances. So unread letters keep their order across a restart,
-//! and no sender has to send again. The first letter creates the mailbox. It is removed when an instance ends and leaves
-//! no letter for a successor.
+//! A mailbox belongs to its key, and outlives the key's instances. So unread messages keep their order across a restart,
+//! and the timer survives a failure. The first message creates the mailbox. It is removed when an instance ends and leaves
+//! neither a message nor a timer for a successor.
 //!
 //! # States
 //!
 //! ```text
-//!           it gets a place        a task runs                no work
-//!  Queued ────────────────→ Due ───────────→ Running ─────────────────────→ Asleep
-//!                           ↑ ↑               │    ↑     its alarm rings     │ │
-//!                           │ └───────────────┘    └─────────────────────────┘ │
-//!                           │    it yields                                     │
-//!                           └──────────────────────────────────────────────────┘
-//!                               a letter, a stop, an eviction or a shutdown
+//!           it gets a slot             a task runs                no work
+//!  Queued ────────────────→ Scheduled ───────────→ Running ─────────────────────→ Idle
+//!                            ↑  ↑  ↑                │ ↑  ↑     its alarm fires     │ │
+//!       it is interrupted    │  │  └────────────────┘ │  └─────────────────────────┘ │
+//!  Backoff ──────────────────┘  │       it yields     │                              │
+//!     │                         └─────────────────────│──────────────────────────────┘
+//!     └───────────────────────────────────────────────┘  a message, a stop, an eviction or a shutdown
+//!                 its delay has passed
 //! ```
 //!
-//! | [`Activity`] | The instance is | A stall is ended by |
+//! | [`Status`] | The instance is | A stall is ended by |
 //! |---|---|---|
-//! | `Queued` | waiting for a [place](crate::places) | the end of its victim, or of another instance |
-//! | `Due` | parked in the mailbox, or not yet started | a second task |
+//! | `Queued` | waiting for a [slot](crate::slots) | the end of its victim, or of another instance |
+//! | `Backoff` | waiting to [retry] after a failure | its delay, a call, a stop or a shutdown |
+//! | `Scheduled` | parked in the mailbox, or not yet started | a second task |
 //! | `Running` | in its task, which starts it or runs a step | the expiry of its lease |
-//! | `Asleep` | parked in the mailbox | – |
+//! | `Idle` | parked in the mailbox | – |
 //!
-//! In each state, the instance can *end*. The mailbox is then `Due` for a successor, or removed. See `set/end.rs`.
+//! In each state, the instance can *end*. The mailbox is then `Scheduled` or in a `Backoff` for a successor, or removed.
+//! See `set/end.rs`.
 //!
 //! # Why an instance is parked
 //!
 //! A task that was woken can be stuck: tokio lets no other worker steal from a worker's LIFO slot, and that worker may
 //! block. The instance is healthy then, and ending it would lose its state. So between steps it lies in the mailbox, and
-//! its lease does not expire. If a mailbox stays `Due`, it is *relieved*: a second task is spawned for it, and the one
-//! that runs first takes the instance.
+//! its lease does not expire. If a mailbox stays `Scheduled`, it is *rescheduled*: a second task is spawned for it, and the
+//! one that runs first takes the instance.
 //!
 //! The [`Epoch`] tells which task serves the mailbox. It advances when a new task claims the mailbox, and when an instance
 //! ends. A task checks it whenever it takes the lock, so one that resumes after a pause changes nothing.
 //!
 //! # Locks
 //!
-//! A mailbox can be locked under its stripe of the directory, but not the other way round. Its lock is never held while
-//! the user's code runs: a step, a hook, a caller's waker or a destructor. A spawn can run such code, as a runtime that
-//! shuts down drops the new task at once. So a transition only asks for one, with a [`Nudge`].
+//! They are taken in this order: a stripe of the directory, a mailbox, an envelope. The lock of a mailbox is never held while
+//! the user's code runs: a step, a hook, a caller's waker or a destructor. A renewal that finds its lease lost can run such
+//! code. So can a spawn, as a runtime that shuts down drops the new task at once. So a transition only asks for one, with an
+//! [`Action`].
 
+pub(crate) mod activation;
+pub(crate) mod envelope;
 pub(crate) mod inbox;
-pub(crate) mod letter;
-pub(crate) mod life;
+pub(crate) mod retry;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
 
+use self::activation::{Activation, Status};
 use self::inbox::Inbox;
-use self::life::{Activity, Life};
+use self::retry::Streaks;
 use crate::actor::{Actor, StopReason};
 use crate::failure::Step;
-use crate::places::HeirId;
+use crate::slots::Ticket;
 use crate::stats::Counters;
+use crate::watchdog::Watchdog;
 
 pub(crate) struct Mailbox<A: Actor> {
     pub(crate) key: A::Key,
@@ -71,10 +80,12 @@ impl<A: Actor> Mailbox<A> {
     pub(crate) fn new(key: A::Key, hash: u64, counters: Arc<Counters>) -> Self {
         let state = State {
             inbox: Inbox::new(),
-            last_arrival: Instant::now(),
-            epoch: Epoch(0),
+            idle_since: Instant::now(),
+            timer: None,
+            streaks: None,
+            epoch: Epoch::FIRST,
             is_removed: false,
-            life: Life::new(),
+            activation: Activation::new(),
         };
         Self { key, hash, counters, state: Mutex::new(state) }
     }
@@ -82,7 +93,7 @@ impl<A: Actor> Mailbox<A> {
 
 /// A mailbox as a call sees it, whatever the type of its actor.
 pub(crate) trait AnyMailbox: Send + Sync {
-    /// Removes the letter with this address. Returns `false` if it is no longer unread.
+    /// Removes the envelope with this address. Returns `false` if it is no longer unread.
     fn withdraw(&self, address: usize) -> bool;
 
     fn counters(&self) -> &Counters;
@@ -91,8 +102,8 @@ pub(crate) trait AnyMailbox: Send + Sync {
 impl<A: Actor> AnyMailbox for Mailbox<A> {
     fn withdraw(&self, address: usize) -> bool {
         let inbox = &mut self.state.lock().inbox;
-        let index = inbox.letters().position(|letter| Arc::as_ptr(letter).addr() == address);
-        // The call has a reference to the letter, so this drops no message.
+        let index = inbox.iter().position(|envelope| Arc::as_ptr(envelope).addr() == address);
+        // The call has a reference to the envelope, so this drops no message.
         index.and_then(|index| inbox.remove(index)).is_some()
     }
 
@@ -102,31 +113,35 @@ impl<A: Actor> AnyMailbox for Mailbox<A> {
 }
 
 /// Identifies the task that may serve a mailbox.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Epoch(u64);
+
+impl Epoch {
+    const FIRST: Self = Self(0);
+}
 
 /// What the caller of a transition must do once it has unlocked the mailbox.
 #[must_use]
-pub(crate) enum Nudge {
+pub(crate) enum Action {
     None,
     /// Spawn a task, which tries to claim the mailbox in this epoch.
     Spawn(Epoch),
-}
-
-/// The order in which idle instances are evicted, from the lowest.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct EvictionRank {
-    has_timer: bool,
-    last_arrival: Instant,
+    /// Spawn such a task, which first awaits this backoff.
+    SpawnAfter(Epoch, BoxFuture<'static, ()>),
 }
 
 pub(crate) struct State<A: Actor> {
     pub(crate) inbox: Inbox<A>,
-    pub(crate) last_arrival: Instant,
+    /// When the last message ended.
+    pub(crate) idle_since: Instant,
+    /// The key's timer, as the last successful step has left it.
+    pub(crate) timer: Option<Instant>,
+    /// `None` while nothing is being retried.
+    pub(crate) streaks: Option<Box<Streaks>>,
     pub(crate) epoch: Epoch,
     /// The mailbox has left the directory. This changes under the lock of the stripe too.
     pub(crate) is_removed: bool,
-    pub(crate) life: Life<A>,
+    pub(crate) activation: Activation<A>,
 }
 
 impl<A: Actor> State<A> {
@@ -136,57 +151,74 @@ impl<A: Actor> State<A> {
         self.epoch
     }
 
-    /// Returns whether a letter that arrives now would come after a stop.
+    /// Returns whether a message that arrives now would come after a stop.
     pub(crate) fn will_stop(&self) -> bool {
-        self.life.stop.is_some() || self.life.step == Step::Stop || self.inbox.has_stop_request()
+        let activation = &self.activation;
+        activation.stop.is_some() || activation.step == Step::Stop || self.inbox.has_stop_request()
     }
 
-    /// Makes a queued instance due to start.
-    pub(crate) fn take_place(&mut self, now: Instant) -> Nudge {
-        self.life.activity = Activity::Due { since: now, parked: None };
-        Nudge::Spawn(self.epoch)
+    /// Schedules the start of an instance that has got its slot.
+    pub(crate) fn schedule_start(&mut self, watchdog: &Watchdog) -> Action {
+        self.activation.status = Status::Scheduled { since: watchdog.stamp(), parked: None };
+        Action::Spawn(self.epoch)
     }
 
-    /// Makes the instance notice new work. If it has been due for `patience` already, this relieves it.
-    pub(crate) fn wake(&mut self, now: Instant, patience: Duration) -> Nudge {
-        match self.life.activity {
-            Activity::Asleep { .. } => {
-                self.life.activity = Activity::Due { since: now, parked: self.life.unpark() };
+    /// Schedules the start of a successor after `delay`.
+    pub(crate) fn back_off(&mut self, delay: Duration) -> Action {
+        let (sender, interrupt) = oneshot::channel();
+        self.activation.status = Status::Backoff { _interrupt: sender };
+        Action::SpawnAfter(self.epoch, Box::pin(async move { _ = timeout(delay, interrupt).await }))
+    }
+
+    /// Makes the instance notice new work, and ends a backoff. If it has been scheduled for a term, this reschedules it.
+    pub(crate) fn wake(&mut self, watchdog: &Watchdog) -> Action {
+        let activation = &mut self.activation;
+        match activation.status {
+            Status::Idle { .. } => {
+                let parked = activation.unpark();
+                activation.status = Status::Scheduled { since: watchdog.stamp(), parked };
                 // This is tokio's waker, which runs no code of the user. So it needs no clone to leave the lock.
-                self.life.waker.as_ref().expect("a sleeping task has left it").wake_by_ref();
-                Nudge::None
+                activation.task.as_ref().expect("a task has parked it").waker.wake_by_ref();
             }
-            Activity::Due { since, .. } if now - since >= patience => self.relieve(now),
+            Status::Backoff { .. } => {
+                activation.status = Status::Scheduled { since: watchdog.stamp(), parked: None };
+            }
+            Status::Scheduled { since, .. } if watchdog.is_a_term_old(since) => {
+                return self.reschedule(watchdog);
+            }
             // The task checks for work when it runs, and after each step.
-            Activity::Queued | Activity::Due { .. } | Activity::Running => Nudge::None,
+            Status::Queued(_) | Status::Scheduled { .. } | Status::Running => {}
+        }
+        Action::None
+    }
+
+    /// Wakes the instance, or reschedules it however briefly it has been scheduled. No further message may come to do that.
+    pub(crate) fn wake_urgently(&mut self, watchdog: &Watchdog) -> Action {
+        match self.activation.status {
+            Status::Scheduled { .. } => self.reschedule(watchdog),
+            _ => self.wake(watchdog),
         }
     }
 
-    /// Asks for a second task if the mailbox is due, as the first may be stuck behind a blocked worker.
-    pub(crate) fn relieve(&mut self, now: Instant) -> Nudge {
-        match &mut self.life.activity {
-            Activity::Due { since, .. } => {
-                *since = now;
-                Nudge::Spawn(self.epoch)
-            }
-            Activity::Queued | Activity::Running | Activity::Asleep { .. } => Nudge::None,
-        }
+    /// Asks for a second task if the mailbox is scheduled, as the first may be stuck behind a blocked worker.
+    pub(crate) fn reschedule(&mut self, watchdog: &Watchdog) -> Action {
+        let Status::Scheduled { since, .. } = &mut self.activation.status else {
+            return Action::None;
+        };
+        *since = watchdog.stamp();
+        Action::Spawn(self.epoch)
     }
 
-    /// Returns `None` unless the instance is idle.
-    pub(crate) fn eviction_rank(&mut self) -> Option<EvictionRank> {
-        if self.inbox.has_letter() || self.will_stop() {
-            return None;
-        }
-        let has_timer = self.life.parked()?.cx.plan().timer.is_some();
-        Some(EvictionRank { has_timer, last_arrival: self.last_arrival })
+    /// Returns whether the instance is idle, and has no timer that an eviction would end.
+    pub(crate) fn is_evictable(&self) -> bool {
+        let has_work = self.inbox.has_message() || self.timer.is_some() || self.will_stop();
+        self.activation.is_parked() && !has_work
     }
 
-    /// Tells an idle instance to stop, and to leave its place to `heir`. Returns `None` if it is no longer idle.
-    pub(crate) fn evict(&mut self, heir: HeirId, now: Instant) -> Option<Nudge> {
-        self.eviction_rank()?;
-        self.life.heir = Some(heir);
-        self.life.stop = Some(StopReason::Evicted);
-        Some(self.wake(now, Duration::ZERO))
+    /// Tells an evictable instance to stop, and to leave its slot to the waiter with this ticket.
+    pub(crate) fn evict(&mut self, waiter: Ticket, watchdog: &Watchdog) -> Action {
+        self.activation.evicted_by = Some(waiter);
+        self.activation.stop = Some(StopReason::Evicted);
+        self.wake_urgently(watchdog)
     }
 }

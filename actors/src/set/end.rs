@@ -1,64 +1,21 @@
 //! How an instance ends.
 //!
 //! Its own task, the supervisor and a shutdown can race to end it. The first to lock the mailbox advances the epoch and
-//! replaces the life, so the others no longer find the instance that they mean.
+//! replaces the activation, so the others no longer find the instance that they mean.
 
 use std::mem;
 use std::sync::Arc;
 
-use tokio::time::Instant;
-use tracing::Span;
-
 use super::Set;
+use super::handover::{End, Handover, Rejected, drop_reason};
 use crate::actor::Actor;
 use crate::error::CallError;
-use crate::failure::{Failure, FailureKind, Step};
-use crate::mailbox::inbox::{Inbox, StopOutcome};
-use crate::mailbox::letter::{Kind, SharedLetter};
-use crate::mailbox::life::Life;
-use crate::mailbox::{Mailbox, Nudge, State};
+use crate::failure::{FailureKind, Fault, Step};
+use crate::mailbox::activation::{Activation, Turn};
+use crate::mailbox::envelope::SharedEnvelope;
+use crate::mailbox::inbox::StopOutcome;
+use crate::mailbox::{Action, Mailbox, State};
 use crate::panics::contain;
-
-pub(super) enum End {
-    /// It has finished `on_stop`.
-    Stopped,
-    Failed(FailureKind),
-    /// It never started, as the process with this address holds the key.
-    Elsewhere(Arc<str>),
-}
-
-impl End {
-    /// Removes the letters that no successor gets, and returns them with their error.
-    fn take_rejected<A: Actor>(
-        &self,
-        step: Step,
-        inbox: &mut Inbox<A>,
-    ) -> (Vec<SharedLetter<A>>, CallError) {
-        let all = inbox.len();
-        let (count, error) = match self {
-            Self::Failed(FailureKind::Cancelled) => (all, CallError::Closed),
-            // A failed start is not repeated, so each restart has consumed a letter.
-            Self::Failed(kind) if step == Step::Start => {
-                (all, CallError::StartFailed(kind.clone()))
-            }
-            Self::Elsewhere(address) => (all, CallError::Elsewhere { address: address.clone() }),
-            // Only another kind of letter may start a successor.
-            Self::Stopped | Self::Failed(_) => {
-                let starts_none = |letter: &&SharedLetter<A>| letter.kind() == Kind::CallIfRunning;
-                (inbox.letters().take_while(starts_none).count(), CallError::NotRunning)
-            }
-        };
-        (inbox.take_oldest(count), error)
-    }
-
-    fn into_outcome(self, step: Step) -> StopOutcome {
-        match self {
-            Self::Stopped => Ok(true),
-            Self::Elsewhere(_) => Ok(false),
-            Self::Failed(kind) => Err(Failure { key: (), step, kind }),
-        }
-    }
-}
 
 impl<A: Actor> Set<A> {
     /// Ends the instance of a mailbox if `is_meant`. Then starts a successor, or removes the mailbox.
@@ -66,117 +23,153 @@ impl<A: Actor> Set<A> {
         self: &Arc<Self>,
         mailbox: &Arc<Mailbox<A>>,
         is_meant: impl FnOnce(&State<A>) -> bool,
-        end: End,
+        end: &End,
     ) {
-        // 1. Take the life out. Its task can change nothing from now on.
+        // 1. Take the activation out. Its task can change nothing from now on. A stop on purpose ends the timer.
         let mut stripe = self.directory.stripe(mailbox.hash);
         let mut state = mailbox.state.lock();
         if state.is_removed || !is_meant(&state) {
             return;
         }
-        state.advance_epoch();
-        let mut life = mem::replace(&mut state.life, Life::new());
+        if state.will_stop() {
+            state.timer = None;
+        }
+        let epoch = state.advance_epoch();
+        let mut ended = mem::replace(&mut state.activation, Activation::new());
 
-        // 2. Decide who is told what. Record a failure under the locks, so that a shutdown finds it or the instance.
-        let (rejected, error) = end.take_rejected(life.step, &mut state.inbox);
-        let outcome = end.into_outcome(life.step);
-        let stop_requests = state.inbox.settle_stop_requests(&outcome);
-        if let Err(failure) = &outcome {
-            self.record_failure(mailbox, failure);
+        // 2. A message that was chosen and has not begun is unread again. A failure settles all requests to stop.
+        let unbegun = ended.current.take_if(|envelope| envelope.recall(epoch));
+        let step = if unbegun.is_some() { Step::Waiting } else { ended.step };
+        let outcome = outcome_of(end, step);
+        let mut stop_requests = state.inbox.settle_stop_requests(&outcome);
+        if let Some(envelope) = unbegun {
+            state.inbox.put_back(envelope);
         }
 
-        // 3. Keep the mailbox and the place for a successor, or give both up.
-        let has_successor = state.inbox.has_letter();
-        let mut nudge = Nudge::None;
-        let mut heir = None;
+        if step == Step::Message {
+            // Or a backlog of messages that all fail would starve the timer.
+            state.activation.turn = Turn::Timer;
+        }
+
+        // 3. Decide what is given up. Record it under the locks, so that a shutdown finds either that or the instance.
+        let culprit = match step {
+            Step::Start => state.inbox.iter().next().cloned(),
+            _ => ended.current.clone(),
+        };
+        let Handover { rejected, dropped_timer, backoff } =
+            self.hand_over(&mut state, mailbox.hash, step, end);
+        stop_requests.append(&mut state.inbox.settle_stop_requests(&outcome));
+        let has_successor = state.inbox.has_message() || state.timer.is_some();
+        self.counters.lost_messages.add(rejected.one_way_count());
+        self.counters.lost_timers.add(dropped_timer.is_some().into());
+        if let StopOutcome::Failed(fault) = &outcome {
+            self.record_failure(mailbox, fault, has_successor);
+        }
+
+        // 4. Keep the mailbox and the slot for a successor, or give both up.
+        let mut action = Action::None;
+        let mut waiter = None;
         if has_successor {
-            nudge = state.take_place(Instant::now());
+            action = match backoff {
+                Some(delay) => state.back_off(delay),
+                None => state.schedule_start(&self.watchdog),
+            };
         } else {
             stripe.remove(mailbox);
             state.is_removed = true;
-            heir = self.give_up_place(&life, &outcome);
+            waiter = self.give_up_slot(&ended, end);
         }
         drop(state);
         drop(stripe);
 
-        // 4. Cancel the step, and start the successor or the heir.
-        if let Some(task) = &life.task {
-            task.abort();
+        // 5. Cancel the step, and start the successor or the waiter.
+        if let Some(task) = &ended.task {
+            task.abort.abort();
         }
-        self.nudge(mailbox, nudge);
-        if let Some(heir) = &heir {
-            self.give_place(heir);
+        self.perform(mailbox, action);
+        if let Some(waiter) = &waiter {
+            self.give_slot(waiter);
         }
 
-        // 5. Report a failure, and tell those who wait. This runs the user's code, so it comes last.
-        if let Err(failure) = &outcome {
-            // A failed start is blamed on the letter that has caused it.
-            let cause =
-                life.current.as_ref().or(rejected.first().filter(|_| life.step == Step::Start));
-            contain(|| self.report(mailbox, failure, cause.map(|letter| letter.span())));
-            self.reject(life.current.take(), &CallError::Failed(failure.kind.clone()));
+        // 6. Report, and tell those who wait. This runs the user's code, so it comes last.
+        if let StopOutcome::Failed(fault) = &outcome {
+            self.report(mailbox, fault, culprit.as_ref());
+            if let Some(current) = &ended.current {
+                current.fail(CallError::Failed(fault.kind.clone()));
+            }
         }
-        self.reject(rejected, &error);
-        contain(|| drop(life));
-        contain(|| drop(heir));
+        contain(|| drop(culprit));
+        self.reject(mailbox, step, rejected);
+        if let Some(reason) = dropped_timer {
+            self.report(mailbox, &Fault { step, kind: FailureKind::TimerDropped { reason } }, None);
+        }
+        contain(|| drop(ended));
+        contain(|| drop(waiter));
         for request in stop_requests {
             contain(|| _ = request.send(outcome.clone()));
         }
 
-        // 6. Let a shutdown finish.
+        // 7. Let a shutdown finish.
         if !has_successor {
             self.count_removed_mailbox();
         }
     }
 
-    /// Gives up the place of an instance, if it has one. Returns the heir to which the caller must give it.
-    fn give_up_place(&self, life: &Life<A>, outcome: &StopOutcome) -> Option<Arc<Mailbox<A>>> {
-        if !life.has_place() {
+    /// Gives up the slot of an instance, if it has one. Returns the waiter to which the caller must give it.
+    fn give_up_slot(&self, ended: &Activation<A>, end: &End) -> Option<Arc<Mailbox<A>>> {
+        if !ended.has_slot() {
             return None;
         }
-        if let Some(own_heir) = life.heir.and_then(|heir| self.places.dequeue(heir)) {
-            return Some(own_heir);
+        if let Some(own_waiter) = ended.evicted_by.and_then(|ticket| self.slots.dequeue(ticket)) {
+            return Some(own_waiter);
         }
-        if matches!(outcome, Err(Failure { kind: FailureKind::Cancelled, .. })) {
-            // If the runtime is gone, each heir is cancelled as it starts. Passing the place on would recurse through all.
-            self.places.free();
+        if matches!(end, End::Failed(FailureKind::Cancelled)) {
+            // If the runtime is gone, each waiter is cancelled as it starts. Passing the slot on would recurse through all.
+            self.slots.free();
             return None;
         }
-        self.places.pass_on()
+        self.slots.pass_on()
     }
 
-    /// Gives the callers of these letters an error.
-    pub(super) fn reject(
-        &self,
-        letters: impl IntoIterator<Item = SharedLetter<A>>,
-        error: &CallError,
-    ) {
-        for letter in letters {
-            contain(move || letter.fail(error.clone(), &self.counters));
+    /// Reports the one-way messages among `rejected`, and gives the callers of the others their error.
+    pub(super) fn reject(&self, mailbox: &Mailbox<A>, step: Step, rejected: Rejected<A>) {
+        let count = rejected.one_way_count();
+        let Rejected { envelopes, error } = rejected;
+        if count > 0 {
+            let kind = FailureKind::MessagesDropped { count, reason: drop_reason(&error) };
+            self.report(mailbox, &Fault { step, kind }, None);
+        }
+        for envelope in envelopes {
+            envelope.fail(error.clone());
+            contain(|| drop(envelope));
         }
     }
 
-    fn record_failure(&self, mailbox: &Arc<Mailbox<A>>, failure: &Failure<()>) {
-        self.counters.failures.add_one();
-        if self.is_closed() {
-            self.shutdown_failures.lock().push((mailbox.clone(), failure.clone()));
+    fn record_failure(&self, mailbox: &Arc<Mailbox<A>>, fault: &Fault, has_successor: bool) {
+        self.counters.failures.add(1);
+        // A start that is retried has lost nothing yet.
+        let is_retried = fault.step == Step::Start && has_successor;
+        if self.is_closed() && !is_retried {
+            self.shutdown_failures.lock().push((mailbox.clone(), fault.clone()));
         }
     }
 
     /// Calls the hook or logs, in the span of the message that has caused the failure.
-    fn report(&self, mailbox: &Mailbox<A>, failure: &Failure<()>, span: Option<&Span>) {
-        let _entered = span.map(Span::enter);
-        match &self.settings.on_failure {
-            Some(hook) => hook(&failure.clone().with_key(mailbox.key.clone())),
-            None => tracing::warn!(
-                target: "leasehold_actors",
-                actors = &*self.settings.name,
-                key = ?mailbox.key,
-                step = ?failure.step,
-                "{}",
-                failure.kind,
-            ),
-        }
+    fn report(&self, mailbox: &Mailbox<A>, fault: &Fault, culprit: Option<&SharedEnvelope<A>>) {
+        contain(|| {
+            let _entered = culprit.map(|envelope| envelope.span().enter());
+            match &self.settings.on_failure {
+                Some(hook) => hook(&fault.clone().with_key(mailbox.key.clone())),
+                None => tracing::warn!(
+                    target: "leasehold_actors",
+                    actors = &*self.settings.name,
+                    key = ?mailbox.key,
+                    step = ?fault.step,
+                    "{}",
+                    fault.kind,
+                ),
+            }
+        });
     }
 
     fn count_removed_mailbox(&self) {
@@ -184,5 +177,13 @@ impl<A: Actor> Set<A> {
             *count -= 1;
             *count == 0
         });
+    }
+}
+
+fn outcome_of(end: &End, step: Step) -> StopOutcome {
+    match end {
+        End::Stopped => StopOutcome::Stopped,
+        End::Elsewhere(_) | End::Unneeded => StopOutcome::NotStarted,
+        End::Failed(kind) => StopOutcome::Failed(Fault { step, kind: kind.clone() }),
     }
 }

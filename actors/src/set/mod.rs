@@ -2,16 +2,18 @@
 //!
 //! | File | Is run by | Does |
 //! |---|---|---|
-//! | `post` | a sender | appends a letter, and creates the mailbox if necessary |
-//! | `admit` | that sender | finds a place for the key, and evicts for it |
+//! | `post` | a sender | appends a message, and creates the mailbox if necessary |
+//! | `admit` | that sender | finds a slot for the key, and evicts for it |
 //! | `task` | the task of a mailbox | starts the instance, and runs its steps |
 //! | `schedule` | that task | chooses the next step, or parks the instance |
+//! | `handover` | whoever ends an instance | decides what a successor inherits, and its backoff |
 //! | `end` | that task, the supervisor or a shutdown | ends an instance, and starts a successor or removes the mailbox |
 //! | `supervisor` | one task per set | ends the instances that have lost their leases |
 //! | `shutdown` | its caller | drains the mailboxes within a grace period |
 
 mod admit;
 mod end;
+mod handover;
 mod post;
 mod schedule;
 mod shutdown;
@@ -31,14 +33,16 @@ use tokio::task::AbortHandle;
 use self::task::Task;
 use crate::actor::Actor;
 use crate::directory::Directory;
-use crate::failure::Failure;
-use crate::mailbox::{Mailbox, Nudge};
-use crate::places::Places;
+use crate::failure::Fault;
+use crate::grace::Grace;
+use crate::mailbox::{Action, Mailbox};
 use crate::settings::Settings;
+use crate::slots::Slots;
 use crate::stats::{Counters, Stats};
+use crate::watchdog::Watchdog;
 
 /// A failure, and the mailbox that has its key.
-type FailureOf<A> = (Arc<Mailbox<A>>, Failure<()>);
+type FailureOf<A> = (Arc<Mailbox<A>>, Fault);
 
 pub(crate) struct Set<A: Actor> {
     pub(crate) shared: A::Shared,
@@ -48,22 +52,25 @@ pub(crate) struct Set<A: Actor> {
     /// What the `metrics` crate was last told.
     #[cfg(feature = "metrics")]
     pub(crate) reported: Mutex<Option<Stats>>,
-    places: Places<Arc<Mailbox<A>>>,
+    pub(crate) grace: Grace,
+    pub(crate) watchdog: Watchdog,
+    slots: Slots<Arc<Mailbox<A>>>,
     holder: Holder<A::Key>,
     runtime: Handle,
     supervisor: AbortHandle,
     /// The number of mailboxes, including removed ones whose callers are still being told. It notifies only at zero.
     mailbox_count: watch::Sender<usize>,
-    /// The set accepts no more letters.
+    /// The set accepts no more messages.
     is_closed: AtomicBool,
-    /// The count of lost messages when the shutdown began.
-    lost_before_shutdown: OnceLock<u64>,
+    /// The metrics when the first shutdown began.
+    stats_before_shutdown: OnceLock<Stats>,
     /// The failures since the set was closed.
     shutdown_failures: Mutex<Vec<FailureOf<A>>>,
 }
 
 impl<A: Actor> Set<A> {
     /// Creates a set on the current runtime, and spawns its supervisor.
+    #[track_caller]
     pub(crate) fn new(
         shared: A::Shared,
         settings: Settings<A::Key>,
@@ -71,6 +78,7 @@ impl<A: Actor> Set<A> {
         holder_name: Arc<str>,
     ) -> Arc<Self> {
         let runtime = Handle::current();
+        let watchdog = Watchdog::new(&runtime, settings.term);
         Arc::new_cyclic(|set| {
             let supervisor = runtime.spawn(supervisor::run(set.clone(), leases.ends()));
             Self {
@@ -79,28 +87,31 @@ impl<A: Actor> Set<A> {
                 counters: Arc::default(),
                 #[cfg(feature = "metrics")]
                 reported: Mutex::default(),
-                places: Places::new(settings.max_actors),
+                grace: Grace::default(),
+                watchdog,
+                slots: Slots::new(settings.max_actors),
                 holder: leases.holder(holder_name, settings.term),
                 settings,
                 runtime,
                 supervisor: supervisor.abort_handle(),
                 mailbox_count: watch::Sender::new(0),
                 is_closed: AtomicBool::new(false),
-                lost_before_shutdown: OnceLock::new(),
+                stats_before_shutdown: OnceLock::new(),
                 shutdown_failures: Mutex::default(),
             }
         })
     }
 
     pub(crate) fn stats(&self) -> Stats {
-        self.counters.snapshot(self.places.taken())
+        self.counters.snapshot(self.slots.taken())
     }
 
     /// Carries out what a transition of the mailbox has asked for. The caller holds no lock.
-    pub(crate) fn nudge(self: &Arc<Self>, mailbox: &Arc<Mailbox<A>>, nudge: Nudge) {
-        match nudge {
-            Nudge::None => {}
-            Nudge::Spawn(epoch) => Task::spawn(self, mailbox, epoch),
+    pub(crate) fn perform(self: &Arc<Self>, mailbox: &Arc<Mailbox<A>>, action: Action) {
+        match action {
+            Action::None => {}
+            Action::Spawn(epoch) => Task::spawn(self, mailbox, epoch, None),
+            Action::SpawnAfter(epoch, backoff) => Task::spawn(self, mailbox, epoch, Some(backoff)),
         }
     }
 

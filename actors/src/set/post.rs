@@ -1,111 +1,106 @@
-//! How a letter gets into its mailbox.
+//! How a message gets into its mailbox.
 //!
-//! A mailbox accepts a letter only if it is sure of a [place](crate::places), so an accepted letter never fails for lack of
+//! A mailbox accepts a message only if it is sure of a [slot](crate::slots), so an accepted message never fails for lack of
 //! one. A new key and an evicted one are not, and must be [admitted](super::admit) first.
 
 use std::borrow::Borrow;
 use std::hash::Hash;
 use std::sync::Arc;
 
-use tokio::time::Instant;
+use parking_lot::MutexGuard;
 
 use super::Set;
-use super::admit::{Admitted, Candidate};
+use super::admit::{Admission, Candidate};
 use crate::actor::Actor;
 use crate::error::CallError;
-use crate::mailbox::letter::{Kind, SharedLetter};
-use crate::mailbox::{Mailbox, State};
+use crate::mailbox::activation::Status;
+use crate::mailbox::envelope::{Kind, SharedEnvelope};
+use crate::mailbox::{Action, Mailbox, State};
 
-/// The outcome of one attempt to append a letter.
+/// The outcome of one attempt to append a message.
 enum Attempt<A: Actor> {
     Accepted(Arc<Mailbox<A>>),
     Rejected(CallError),
     /// The key has no mailbox, or has been evicted.
-    NeedsPlace(SharedLetter<A>),
-}
-
-impl<A: Actor> Attempt<A> {
-    /// Runs `retry` if this attempt needs a place.
-    fn or_retry(self, retry: impl FnOnce(SharedLetter<A>) -> Self) -> Self {
-        match self {
-            Self::NeedsPlace(letter) => retry(letter),
-            decided => decided,
-        }
-    }
+    NeedsSlot(SharedEnvelope<A>),
 }
 
 impl<A: Actor> Set<A> {
-    /// Appends a letter to the key's mailbox, which is created if necessary. Returns that mailbox.
+    /// Appends a message to the key's mailbox, which is created if necessary. Returns that mailbox.
     ///
-    /// The caller keeps a reference to the letter, so a rejection drops no message under a lock.
+    /// The caller keeps a reference to the envelope, so a rejection drops no message under a lock.
     pub(crate) fn post<Q>(
         self: &Arc<Self>,
         key: &Q,
-        letter: SharedLetter<A>,
+        kind: Kind,
+        envelope: SharedEnvelope<A>,
     ) -> Result<Arc<Mailbox<A>>, CallError>
     where
         A::Key: Borrow<Q>,
         Q: Hash + Eq + ToOwned<Owned: Into<A::Key>> + ?Sized,
     {
-        let attempt = self.append(key, letter).or_retry(|letter| {
-            // The conversion may normalise the key, so it is hashed again.
-            let key: A::Key = key.to_owned().into();
-            let hash = self.directory.hash(&key);
-            let new = Arc::new(Mailbox::new(key, hash, self.counters.clone()));
-            // Search for idle instances only if no place is free.
-            self.admit_and_append(&new, &[], letter)
-                .or_retry(|letter| self.admit_and_append(&new, &self.eviction_candidates(), letter))
-        });
-        match attempt {
+        match self.append(key, kind, envelope) {
             Attempt::Accepted(mailbox) => Ok(mailbox),
             Attempt::Rejected(error) => Err(error),
-            Attempt::NeedsPlace(_) => {
-                self.counters.rejections.add_one();
-                Err(CallError::TooManyActors)
-            }
+            Attempt::NeedsSlot(envelope) => self.post_to_new(key.to_owned().into(), envelope),
         }
     }
 
-    /// Appends a letter if the key's mailbox exists, and is sure of a place.
+    /// Does what `post` does for a key that was not found. Its conversion may have normalised it, so it is looked up again.
+    fn post_to_new(
+        self: &Arc<Self>,
+        key: A::Key,
+        envelope: SharedEnvelope<A>,
+    ) -> Result<Arc<Mailbox<A>>, CallError> {
+        let hash = self.directory.hash(&key);
+        let new = Arc::new(Mailbox::new(key, hash, self.counters.clone()));
+        // Search for idle instances only if no slot is free.
+        let attempt = match self.admit_and_append(&new, &[], envelope) {
+            Attempt::NeedsSlot(envelope) => {
+                self.admit_and_append(&new, &self.eviction_candidates(), envelope)
+            }
+            decided => decided,
+        };
+        match attempt {
+            Attempt::Accepted(mailbox) => Ok(mailbox),
+            Attempt::Rejected(error) => Err(error),
+            Attempt::NeedsSlot(_) => Err(self.count_rejection(CallError::TooManyActors)),
+        }
+    }
+
+    /// Appends a message if the key's mailbox exists, and is sure of a slot.
     fn append<Q: Hash + Eq + ?Sized>(
         self: &Arc<Self>,
         key: &Q,
-        letter: SharedLetter<A>,
+        kind: Kind,
+        envelope: SharedEnvelope<A>,
     ) -> Attempt<A>
     where
         A::Key: Borrow<Q>,
     {
-        let now = Instant::now();
+        // 1. Check for a shutdown under the stripe's lock. So a shutdown either finds this message, or is seen here.
         let hash = self.directory.hash(key);
-        let may_start = letter.kind() != Kind::CallIfRunning;
-
-        // 1. Check for a shutdown under the stripe's lock. So a shutdown either finds this letter, or is seen here.
         let stripe = self.directory.stripe(hash);
         if self.is_closed() {
             return Attempt::Rejected(CallError::Closed);
         }
-        let Some(mailbox) = stripe.find(hash, key) else {
-            if may_start {
-                return Attempt::NeedsPlace(letter);
-            }
-            return Attempt::Rejected(CallError::NotRunning);
-        };
+        let Some(mailbox) = stripe.find(hash, key) else { return Attempt::NeedsSlot(envelope) };
 
         // 2. Lock the mailbox before the stripe is unlocked, so that it cannot be removed in between.
         let mut state = mailbox.state.lock();
         drop(stripe);
-        if !may_start && state.will_stop() {
-            return Attempt::Rejected(CallError::NotRunning);
+        if let Err(error) = self.check(kind, Some(&state)) {
+            return Attempt::Rejected(error);
         }
-        if state.life.heir.is_some() {
-            return Attempt::NeedsPlace(letter);
+        if state.activation.evicted_by.is_some() {
+            return Attempt::NeedsSlot(envelope);
         }
 
-        // 3. Append the letter, and get a task to run. Do so for a full mailbox too, as its task may be stuck.
-        let pushed = self.push(&mut state, letter, now);
-        let nudge = state.wake(now, self.settings.term);
+        // 3. Append the message, and get a task to run. Do so for a full mailbox too, as its task may be stuck.
+        let pushed = self.push(&mut state, envelope);
+        let action = self.notify(&mut state, kind);
         drop(state);
-        self.nudge(&mailbox, nudge);
+        self.perform(&mailbox, action);
         pushed.map_or_else(Attempt::Rejected, |()| Attempt::Accepted(mailbox))
     }
 
@@ -114,56 +109,98 @@ impl<A: Actor> Set<A> {
         self: &Arc<Self>,
         new: &Arc<Mailbox<A>>,
         candidates: &[Candidate<A>],
-        letter: SharedLetter<A>,
+        envelope: SharedEnvelope<A>,
     ) -> Attempt<A> {
         // 1. Hold the stripe's lock throughout. So racing senders admit the key once, and its instance cannot end.
+        let kind = envelope.kind();
         let mut stripe = self.directory.stripe(new.hash);
         if self.is_closed() {
             return Attempt::Rejected(CallError::Closed);
         }
         let found = stripe.find(new.hash, &new.key);
         let mailbox = found.as_ref().unwrap_or(new);
+        let mut state = mailbox.state.lock();
+        if let Err(error) = self.check(kind, found.is_some().then_some(&state)) {
+            return Attempt::Rejected(error);
+        }
 
-        // 2. Make sure of a place.
-        let admission = match &found {
-            Some(mailbox) => self.readmit(mailbox, candidates),
-            None => self.admit(new, candidates),
+        // 2. Make sure of a slot. An eviction locks its victim, and no thread locks two mailboxes at once.
+        let admission = if found.is_none() {
+            MutexGuard::unlocked(&mut state, || self.admit(new, candidates))
+        } else if let Some(waiter) = state.activation.evicted_by {
+            // The instance still stops. To keep the slot for its successor, find the waiter another victim.
+            MutexGuard::unlocked(&mut state, || self.evict_for(waiter, candidates))
+        } else {
+            Admission::Settled
         };
-        let Some((mut state, admitted)) = admission else { return Attempt::NeedsPlace(letter) };
+        match (&admission, &mut state.activation.status) {
+            (Admission::NoVictim, _) => return Attempt::NeedsSlot(envelope),
+            (Admission::Evicted { waiter, .. }, Status::Queued(ticket)) => *ticket = Some(*waiter),
+            _ => {}
+        }
+        state.activation.evicted_by = None;
         if found.is_none() {
             stripe.insert(new.clone());
             self.count_new_mailbox();
         }
         drop(stripe);
 
-        // 3. Append the letter, and get the tasks to run.
-        let now = Instant::now();
-        let pushed = self.push(&mut state, letter, now);
-        let nudge = match admitted {
-            Admitted::ToFreePlace => state.take_place(now),
-            _ => state.wake(now, self.settings.term),
+        // 3. Append the message, and get the tasks to run.
+        let pushed = self.push(&mut state, envelope);
+        let action = match admission {
+            Admission::FreeSlot => state.schedule_start(&self.watchdog),
+            _ => self.notify(&mut state, kind),
         };
         drop(state);
-        self.nudge(mailbox, nudge);
-        if let Admitted::ByEviction { victim, nudge } = admitted {
-            self.nudge(victim, nudge);
+        self.perform(mailbox, action);
+        if let Admission::Evicted { victim, action, .. } = admission {
+            self.perform(victim, action);
         }
         pushed.map_or_else(Attempt::Rejected, |()| Attempt::Accepted(mailbox.clone()))
     }
 
-    fn push(
-        &self,
-        state: &mut State<A>,
-        letter: SharedLetter<A>,
-        now: Instant,
-    ) -> Result<(), CallError> {
-        if state.inbox.len() >= self.settings.mailbox_capacity {
-            self.counters.rejections.add_one();
-            return Err(CallError::MailboxFull);
+    /// Checks that a key accepts this kind of message. `state` is that of its mailbox, if it has one.
+    fn check(&self, kind: Kind, state: Option<&State<A>>) -> Result<(), CallError> {
+        let staying = || state.filter(|state| !state.will_stop());
+        match kind {
+            // If another process turned out to have the key, no caller would be there to forward the message.
+            Kind::Send if self.settings.is_distributed() => {
+                let is_local = staying().is_some_and(|state| state.activation.token.is_some());
+                if is_local { Ok(()) } else { Err(CallError::NotLocal) }
+            }
+            Kind::Send => Ok(()),
+            Kind::CallIfRunning if staying().is_none_or(|it| it.activation.is_in_backoff()) => {
+                Err(CallError::NotRunning)
+            }
+            Kind::Call | Kind::CallIfRunning => match state.map(|state| &state.activation.status) {
+                Some(Status::Queued(Some(callee))) if self.may_wait_for_caller(*callee) => {
+                    Err(self.count_rejection(CallError::TooManyActors))
+                }
+                _ => Ok(()),
+            },
         }
-        state.inbox.push(letter);
-        state.last_arrival = now;
+    }
+
+    fn push(&self, state: &mut State<A>, envelope: SharedEnvelope<A>) -> Result<(), CallError> {
+        if state.inbox.len() >= self.settings.mailbox_capacity {
+            return Err(self.count_rejection(CallError::MailboxFull));
+        }
+        state.inbox.push(envelope);
         Ok(())
+    }
+
+    /// Wakes the instance for a new message. Only a call repeats a failed start before the end of its backoff.
+    fn notify(&self, state: &mut State<A>, kind: Kind) -> Action {
+        let is_start_failing = || state.streaks.as_ref().is_some_and(|it| it.is_start_failing());
+        if kind == Kind::Send && state.activation.is_in_backoff() && is_start_failing() {
+            return Action::None;
+        }
+        state.wake(&self.watchdog)
+    }
+
+    fn count_rejection(&self, error: CallError) -> CallError {
+        self.counters.rejections.add(1);
+        error
     }
 
     fn count_new_mailbox(&self) {

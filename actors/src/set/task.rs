@@ -4,25 +4,35 @@ use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Either, select};
 use leasehold::{AcquireError, Lease, Lost};
 use parking_lot::MutexGuard;
 use tokio::sync::oneshot;
-use tokio::task::AbortHandle;
-use tokio::time::sleep;
+use tokio::task::{AbortHandle, coop};
+use tokio::time::{Instant, sleep};
 
 use super::Set;
-use super::end::End;
-use super::schedule::{Schedule, Work};
+use super::handover::End;
+use super::schedule::{Rest, TimeSlice, Work};
 use crate::actor::{Actor, StopReason};
 use crate::actors::Actors;
 use crate::context::Context;
-use crate::failure::{FailureKind, Fatal};
-use crate::mailbox::life::Instance;
+use crate::failure::{FailureKind, Fatal, Step};
+use crate::mailbox::activation::{Instance, Status, TaskHandle};
+use crate::mailbox::envelope::{Kind, SharedEnvelope};
 use crate::mailbox::{Epoch, Mailbox, State};
-use crate::panics::into_message;
-use crate::time::LONGEST;
+use crate::panics::{contain, into_message};
+use crate::time::{Alarm, suspend};
+
+/// A successor waits for its predecessor's lease for this many terms.
+const TERMS_TO_ACQUIRE: u32 = 2;
+
+/// Meanwhile, it asks this often per term who holds the key.
+const CHECKS_PER_TERM: u32 = 8;
 
 pub(super) struct Task<A: Actor> {
     set: Arc<Set<A>>,
@@ -35,47 +45,51 @@ pub(super) struct Task<A: Actor> {
 enum Exit {
     /// Another task serves the mailbox, or the instance was ended.
     Replaced,
-    Failed(FailureKind),
-    /// The process with this address holds the key.
-    Elsewhere(Arc<str>),
+    /// The task must end the instance.
+    End(End),
 }
 
 impl<A: Actor> Task<A> {
-    /// Spawns a task for a mailbox that is due in `epoch`.
-    pub(super) fn spawn(set: &Arc<Set<A>>, mailbox: &Arc<Mailbox<A>>, epoch: Epoch) {
-        let task = Self { set: set.clone(), mailbox: mailbox.clone(), epoch: Some(epoch) };
+    /// Spawns a task that awaits the backoff, if there is one, and then claims the mailbox in `epoch`.
+    pub(super) fn spawn(
+        set: &Arc<Set<A>>,
+        mailbox: &Arc<Mailbox<A>>,
+        epoch: Epoch,
+        backoff: Option<BoxFuture<'static, ()>>,
+    ) {
+        let mut task = Self { set: set.clone(), mailbox: mailbox.clone(), epoch: Some(epoch) };
         // Only the task knows whether it wins the mailbox, so it stores its own handle.
-        let (sender, own_handle) = oneshot::channel();
-        let spawned = set.runtime.spawn(task.run(own_handle));
+        let (sender, own_handle) = oneshot::channel::<AbortHandle>();
+        let spawned = set.runtime.spawn(async move {
+            if let Some(backoff) = backoff {
+                backoff.await;
+            }
+            let Ok(abort) = own_handle.await else { return };
+            let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+            if !task.claim(TaskHandle { abort, waker }) {
+                task.epoch = None;
+                return;
+            }
+            let end = match AssertUnwindSafe(task.serve()).catch_unwind().await {
+                Ok(Ok(())) => End::Stopped,
+                Ok(Err(Exit::Replaced)) => return,
+                Ok(Err(Exit::End(end))) => end,
+                Err(payload) => End::Failed(FailureKind::Panic(into_message(payload))),
+            };
+            task.end(&end);
+        });
         _ = sender.send(spawned.abort_handle());
     }
 
-    async fn run(mut self, own_handle: oneshot::Receiver<AbortHandle>) {
-        let own_handle = own_handle.await.ok();
-        let Ok(parked) = self.claim(own_handle) else {
-            self.epoch = None;
-            return;
-        };
-        let end = match AssertUnwindSafe(self.serve(parked)).catch_unwind().await {
-            Ok(Ok(())) => End::Stopped,
-            Ok(Err(Exit::Replaced)) => return,
-            Ok(Err(Exit::Failed(kind))) => End::Failed(kind),
-            Ok(Err(Exit::Elsewhere(address))) => End::Elsewhere(address),
-            Err(payload) => End::Failed(FailureKind::Panic(into_message(payload))),
-        };
-        self.end(end);
-    }
-
-    /// Replaces all other tasks of a mailbox that is still due. Returns its instance, if that has started.
-    fn claim(&mut self, own_handle: Option<AbortHandle>) -> Result<Option<Box<Instance<A>>>, Exit> {
+    /// Replaces all other tasks of the mailbox. Returns `false` if another one has been first.
+    fn claim(&mut self, handle: TaskHandle) -> bool {
         let mut state = self.mailbox.state.lock();
-        if self.epoch != Some(state.epoch) || !state.life.is_due() {
-            return Err(Exit::Replaced);
+        if self.epoch != Some(state.epoch) || !state.activation.is_claimable() {
+            return false;
         }
         self.epoch = Some(state.advance_epoch());
-        state.life.task = own_handle;
-        state.life.waker = None;
-        Ok(state.life.unpark())
+        state.activation.task = Some(handle);
+        true
     }
 
     /// Locks the mailbox, if this task still serves it.
@@ -84,78 +98,196 @@ impl<A: Actor> Task<A> {
         if self.epoch == Some(state.epoch) { Ok(state) } else { Err(Exit::Replaced) }
     }
 
-    fn end(&self, end: End) {
+    fn end(&self, end: &End) {
         self.set.end_if(&self.mailbox, |state| self.epoch == Some(state.epoch), end);
     }
 
     /// Runs the steps of the instance until it has stopped. Each step is boxed, so that an idle task is small.
-    async fn serve(&self, mut held: Option<Box<Instance<A>>>) -> Result<(), Exit> {
-        if held.is_none() {
-            held = Some(Box::pin(self.start()).await?);
-        }
-        let alarm = pin!(sleep(LONGEST));
-        let mut schedule = Schedule::new(&self.set, alarm);
+    async fn serve(&self) -> Result<(), Exit> {
+        let mut rest = Box::pin(self.take_over_or_start()).await?;
+        let sleep = pin!(sleep(Duration::ZERO));
+        let mut alarm = Alarm::new(sleep);
+        let mut slice = TimeSlice::default();
         loop {
-            // 1. Wait for work. Meanwhile the instance is parked, and another task can take it.
-            poll_fn(|cx| schedule.poll_work(self.lock()?, &mut held, cx).map_err(Exit::from))
-                .await?;
-            let mut instance = held.take().expect("an instance with work is not parked");
-            let Instance { actor, cx } = &mut *instance;
-
-            // 2. Choose the step only now. Until here, a lost lease or a slow destructor must consume no letter.
-            let work = schedule.choose(&mut *self.lock()?, cx.plan().timer);
-
-            // 3. Run it.
-            match work {
-                Work::Letter(letter) => letter.deliver(actor, cx).await.map_err(Exit::Failed)?,
-                Work::Timer => {
-                    cx.cancel_timer();
-                    Box::pin(actor.on_timer(cx)).await?;
-                    cx.end_step()?;
+            // 1. Wait for work, or yield. Meanwhile the instance is parked, and another task can take it.
+            let kept = match rest {
+                Rest::Idle(due) => {
+                    suspend(|cx| alarm.set(due, cx)).await;
+                    slice = TimeSlice::default();
+                    None
                 }
-                Work::Heartbeat => cx.end_step()?,
-                Work::Stop(reason) => return Box::pin(stop(instance, reason)).await,
-            }
-            held = Some(instance);
+                Rest::Busy(instance, now) if slice.is_over(now) => {
+                    self.park_as_scheduled(instance)?;
+                    // `yield_now` would defer the task to this worker, which may block next. This way it can be stolen.
+                    suspend(|cx| cx.waker().wake_by_ref()).await;
+                    slice = TimeSlice::starting_now();
+                    None
+                }
+                Rest::Busy(instance, _) => {
+                    coop::consume_budget().await;
+                    Some(instance)
+                }
+            };
+
+            // 2. Choose the next step.
+            let (mut instance, work) = {
+                let mut state = self.lock()?;
+                let parked = state.activation.unpark();
+                let instance = kept.or(parked).expect("an instance is kept or parked");
+                let Some(work) = self.set.choose(&mut state) else {
+                    rest = self.set.park_until_due(&mut state, instance, Instant::now());
+                    continue;
+                };
+                (instance, work)
+            };
+
+            // 3. Give it a whole term, and run it.
+            self.begin_step(&mut instance)?;
+            rest = match work {
+                Work::Message(envelope) => {
+                    let mut finished = Err(Exit::Replaced);
+                    let mut finish = |instance| finished = self.finish_step(instance);
+                    let epoch = self.epoch.ok_or(Exit::Replaced)?;
+                    run(envelope.deliver(instance, epoch, &mut finish), &mut slice).await?;
+                    drop_handled(envelope, finished?)?
+                }
+                Work::Timer => run(Box::pin(self.on_timer(instance)), &mut slice).await?,
+                Work::Heartbeat => {
+                    instance.cx.end_step()?;
+                    self.finish_step(instance)?
+                }
+                Work::Stop(reason) => return Box::pin(self.stop(instance, reason)).await,
+            };
         }
     }
 
-    async fn start(&self) -> Result<Box<Instance<A>>, Exit> {
+    /// Starts the term of the step that was chosen. If the lease is lost, that step is not to blame.
+    fn begin_step(&self, instance: &mut Instance<A>) -> Result<(), Exit> {
+        let Err(lost) = instance.cx.begin_step() else { return Ok(()) };
+        self.lock()?.activation.step = Step::Waiting;
+        Err(lost.into())
+    }
+
+    fn finish_step(&self, instance: Box<Instance<A>>) -> Result<Rest<A>, Exit> {
+        let now = Instant::now();
+        Ok(self.set.finish_step(&mut *self.lock()?, instance, now))
+    }
+
+    fn park_as_scheduled(&self, instance: Box<Instance<A>>) -> Result<(), Exit> {
+        let mut state = self.lock()?;
+        let since = self.set.watchdog.stamp();
+        state.activation.status = Status::Scheduled { since, parked: Some(instance) };
+        Ok(())
+    }
+
+    /// Takes the instance that another task has parked, or starts one.
+    async fn take_over_or_start(&self) -> Result<Rest<A>, Exit> {
+        {
+            let mut state = self.lock()?;
+            if let Some(instance) = state.activation.unpark() {
+                return Ok(Rest::Busy(instance, Instant::now()));
+            }
+            if !state.inbox.has_message() && (state.will_stop() || self.set.is_closed()) {
+                return Err(Exit::End(End::Unneeded));
+            }
+        }
+        self.start().await
+    }
+
+    async fn start(&self) -> Result<Rest<A>, Exit> {
         // 1. Acquire the lease. The supervisor ignores a loss before the token is stored, so check for that afterwards.
         let lease = self.acquire().await?;
-        self.lock()?.life.token = Some(lease.token());
-        let mut cx = Context::new(Actors { set: self.set.clone() }, lease);
+        let timer = {
+            let mut state = self.lock()?;
+            state.activation.token = Some(lease.token());
+            state.timer
+        };
+        let mut cx = Context::new(Actors { set: self.set.clone() }, lease, timer);
         cx.begin_step()?;
 
         // 2. Load the state.
-        self.set.counters.starts.add_one();
+        self.set.counters.starts.add(1);
         let actor = A::start(&cx).await?;
-        cx.end_step()?;
-        Ok(Box::new(Instance { actor, cx }))
+        let mut instance = Box::new(Instance { actor, cx });
+        instance.cx.end_step()?;
+        self.finish_step(instance)
     }
 
     async fn acquire(&self) -> Result<Lease<A::Key>, Exit> {
         let holder = &self.set.holder;
         let request = || holder.acquire(self.mailbox.key.clone());
-        let granted = match request().if_free().await {
-            Err(AcquireError::Held { by: Some(other) }) if &*other != holder.name() => {
-                return Err(Exit::Elsewhere(other));
+        let mut checks_left = TERMS_TO_ACQUIRE * CHECKS_PER_TERM;
+        loop {
+            let granted = match request().if_free().await {
+                Err(AcquireError::Held { by: Some(other) }) if &*other != holder.name() => {
+                    return Err(Exit::End(End::Elsewhere(other)));
+                }
+                // The key of a predecessor becomes free a little after its lease has ended. A peer may get it first.
+                Err(AcquireError::Held { .. }) => {
+                    request().timeout(self.set.settings.term / CHECKS_PER_TERM).await
+                }
+                decided => decided,
+            };
+            checks_left -= 1;
+            match granted {
+                Ok(lease) => return Ok(lease),
+                Err(AcquireError::TimedOut) if checks_left > 0 => {}
+                Err(error) => return Err(FailureKind::Error(Arc::new(error)).into()),
             }
-            // The key of a hung predecessor becomes free a little after its lease has ended.
-            Err(AcquireError::Held { .. }) => request().timeout(2 * self.set.settings.term).await,
-            decided => decided,
-        };
-        granted.map_err(|error| Exit::Failed(FailureKind::Error(Arc::new(error))))
+        }
+    }
+
+    async fn on_timer(&self, mut instance: Box<Instance<A>>) -> Result<Rest<A>, Exit> {
+        let Instance { actor, cx } = &mut *instance;
+        cx.cancel_timer();
+        actor.on_timer(cx).await?;
+        cx.end_step()?;
+        self.finish_step(instance)
+    }
+
+    /// Runs `on_stop`, and releases the lease.
+    async fn stop(&self, instance: Box<Instance<A>>, reason: StopReason) -> Result<(), Exit> {
+        let evicted_by = self.lock().ok().and_then(|state| state.activation.evicted_by);
+        let Instance { actor, mut cx } = *instance;
+        cx.begin_stop();
+
+        // If a shutdown begins meanwhile, `on_stop` gets its grace period too.
+        let on_stop = pin!(self.set.track_stop(evicted_by, actor.on_stop(&cx, reason)));
+        let extend = pin!(self.set.grace.follow_end(|| _ = cx.renew()));
+        let Either::Left((stopped, _)) = select(on_stop, extend).await;
+        stopped?;
+
+        // If `on_stop` has outlasted the lease, its writes may have been fenced out.
+        cx.watch().check()?;
+        Ok(())
     }
 }
 
-/// Runs `on_stop`, and releases the lease.
-async fn stop<A: Actor>(instance: Box<Instance<A>>, reason: StopReason) -> Result<(), Exit> {
-    let Instance { actor, cx } = *instance;
-    actor.on_stop(&cx, reason).await?;
-    // If `on_stop` has outlasted the lease, its writes may have been fenced out.
-    cx.watch().check()?;
-    Ok(())
+/// Runs a step. If that yields, the task begins a new time slice.
+fn run<T>(mut step: BoxFuture<'_, T>, slice: &mut TimeSlice) -> impl Future<Output = T> {
+    poll_fn(move |cx| {
+        let poll = step.as_mut().poll(cx);
+        if poll.is_pending() {
+            *slice = TimeSlice::default();
+        }
+        poll
+    })
+}
+
+/// Drops the envelope of a handled message. If its caller has left, that drops the reply, whose destructor may hang.
+fn drop_handled<A: Actor>(envelope: SharedEnvelope<A>, mut rest: Rest<A>) -> Result<Rest<A>, Lost> {
+    match &mut rest {
+        // Other work waits behind it, so give it a term.
+        Rest::Busy(instance, _)
+            if Arc::strong_count(&envelope) == 1 && envelope.kind() != Kind::Send =>
+        {
+            instance.cx.begin_step()?;
+            contain(|| drop(envelope));
+            instance.cx.end_step()?;
+        }
+        _ => contain(|| drop(envelope)),
+    }
+    Ok(rest)
 }
 
 impl<A: Actor> Drop for Task<A> {
@@ -167,18 +299,24 @@ impl<A: Actor> Drop for Task<A> {
         // The runtime is shutting down. Close the set first, or a message from `on_failure` would spawn a task that is
         // dropped at once, and so on.
         self.set.close();
-        self.end(End::Failed(FailureKind::Cancelled));
+        self.end(&End::Failed(FailureKind::Cancelled));
+    }
+}
+
+impl From<FailureKind> for Exit {
+    fn from(kind: FailureKind) -> Self {
+        Self::End(End::Failed(kind))
     }
 }
 
 impl From<Fatal> for Exit {
     fn from(error: Fatal) -> Self {
-        Self::Failed(error.into())
+        FailureKind::from(error).into()
     }
 }
 
 impl From<Lost> for Exit {
     fn from(lost: Lost) -> Self {
-        Self::Failed(lost.into())
+        FailureKind::from(lost).into()
     }
 }

@@ -1,0 +1,140 @@
+//! What a successor inherits of a key's messages and timer, what is given up, and when that successor starts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Set;
+use crate::actor::Actor;
+use crate::error::CallError;
+use crate::failure::{DropReason, FailureKind, Step};
+use crate::mailbox::State;
+use crate::mailbox::envelope::{Kind, SharedEnvelope};
+use crate::mailbox::retry::{RETRY_LIMIT, backoff};
+
+/// How an instance ends.
+pub(super) enum End {
+    /// It has finished `on_stop`.
+    Stopped,
+    Failed(FailureKind),
+    /// It never started, as the process with this address holds the key.
+    Elsewhere(Arc<str>),
+    /// It never started, as it had no message, and would have stopped at once.
+    Unneeded,
+}
+
+/// Messages that have left the inbox unread.
+pub(super) struct Rejected<A: Actor> {
+    pub(super) envelopes: Vec<SharedEnvelope<A>>,
+    /// What their callers get.
+    pub(super) error: CallError,
+}
+
+impl<A: Actor> Rejected<A> {
+    pub(super) fn one_way_count(&self) -> u64 {
+        self.envelopes.iter().filter(|envelope| envelope.kind() == Kind::Send).count() as u64
+    }
+}
+
+/// What does not pass to a successor, and how long one must wait.
+pub(super) struct Handover<A: Actor> {
+    pub(super) rejected: Rejected<A>,
+    /// Why the timer was dropped, if it was.
+    pub(super) dropped_timer: Option<DropReason>,
+    /// `None` if a successor starts at once.
+    pub(super) backoff: Option<Duration>,
+}
+
+impl<A: Actor> Set<A> {
+    /// Removes the messages and the timer that no successor gets, after an instance has ended in `step`.
+    pub(super) fn hand_over(
+        &self,
+        state: &mut State<A>,
+        hash: u64,
+        step: Step,
+        end: &End,
+    ) -> Handover<A> {
+        let mut handover = match end {
+            End::Failed(FailureKind::Cancelled) => give_up_all(state, CallError::Closed),
+            End::Elsewhere(address) => {
+                give_up_all(state, CallError::Elsewhere { address: address.clone() })
+            }
+            End::Failed(kind) => self.retry(state, hash, step, kind),
+            End::Stopped | End::Unneeded => {
+                Handover { rejected: take_orphans(state), dropped_timer: None, backoff: None }
+            }
+        };
+        // A closed set starts no successor for a timer alone.
+        if self.is_closed() && !state.inbox.has_message() && state.timer.take().is_some() {
+            handover.dropped_timer = Some(DropReason::Shutdown);
+        }
+        handover
+    }
+
+    /// Keeps the timer and the unread messages after a failure, unless they have been retried for too long.
+    fn retry(
+        &self,
+        state: &mut State<A>,
+        hash: u64,
+        step: Step,
+        kind: &FailureKind,
+    ) -> Handover<A> {
+        let now = Instant::now();
+        let streaks = state.streaks.get_or_insert_default();
+        let failing_for = streaks.record_failure(step, now);
+        let mut delay = backoff(failing_for, hash);
+
+        // 1. The timer. If it has failed itself, it waits even if a message starts the successor earlier.
+        let mut dropped_timer = None;
+        if failing_for >= RETRY_LIMIT || state.timer.is_none() {
+            dropped_timer = state.timer.take().map(|_| DropReason::KeptFailing);
+            streaks.forget_timer();
+        } else if step == Step::Timer {
+            state.timer = Some(now + delay);
+        }
+
+        // 2. Unread messages had no part in the failure of a later step, so they wait for no backoff.
+        if step != Step::Start {
+            let rejected = take_orphans(state);
+            let backoff = (!state.inbox.has_message()).then_some(delay);
+            return Handover { rejected, dropped_timer, backoff };
+        }
+
+        // 3. After a failed start, callers decide for themselves whether to retry. One-way messages wait.
+        let mut envelopes = state.inbox.take_calls();
+        if state.inbox.has_message() {
+            let limit = self.settings.idle_timeout.min(RETRY_LIMIT);
+            let left = limit.saturating_sub(streaks.hold_messages(now));
+            if left.is_zero() {
+                envelopes.append(&mut state.inbox.take_all());
+                streaks.forget_messages();
+            } else {
+                delay = delay.min(left);
+            }
+        }
+        let rejected = Rejected { envelopes, error: CallError::StartFailed(kind.clone()) };
+        Handover { rejected, dropped_timer, backoff: Some(delay) }
+    }
+}
+
+fn give_up_all<A: Actor>(state: &mut State<A>, error: CallError) -> Handover<A> {
+    let dropped_timer = state.timer.take().map(|_| drop_reason(&error));
+    let rejected = Rejected { envelopes: state.inbox.take_all(), error };
+    Handover { rejected, dropped_timer, backoff: None }
+}
+
+/// Removes the oldest messages, as long as they are of the kind that starts no instance.
+fn take_orphans<A: Actor>(state: &mut State<A>) -> Rejected<A> {
+    let count = state.inbox.iter().take_while(|it| it.kind() == Kind::CallIfRunning).count();
+    Rejected { envelopes: state.inbox.take_oldest(count), error: CallError::NotRunning }
+}
+
+/// Returns why a one-way message is dropped when a call gets `error`.
+pub(super) fn drop_reason(error: &CallError) -> DropReason {
+    match error {
+        CallError::Closed => DropReason::Shutdown,
+        CallError::Elsewhere { .. } => DropReason::Elsewhere,
+        _ => DropReason::KeptFailing,
+    }
+}
