@@ -75,7 +75,7 @@ impl<K: Key> Check<K> {
         let token = self.lease.check().map_err(GuardError::Lost)?;
         let mut statement = schema.fill(&format!("SELECT {{schema}}.{}($1, $2)", self.function));
         if let Some(claim) = self.claim {
-            // A setting rather than a parameter, so that any revision accepts the statement.
+            // A setting rather than a parameter, as users call the same functions in SQL.
             statement += &format!(" FROM set_config('leasehold.claim', '{claim:032x}', true)");
         }
         Ok((statement, self.key.clone(), token.get() as i64))

@@ -89,8 +89,8 @@ impl Class {
             // session in a transaction.
             ("08" | "57", _) | (_, "40003" | "25P03" | "25P04") => Self::Disconnected,
             // Invalid transaction state, which includes read_only_sql_transaction. A standby rejects BEGIN READ WRITE
-            // with feature_not_supported. Functions of an older schema meet a new request with case_not_found. A pooler
-            // loses or mixes up prepared statements.
+            // with feature_not_supported. A function that an old script has overwritten fails with case_not_found.
+            // A pooler loses or mixes up prepared statements.
             ("25" | "0A" | "20" | "26", _) | (_, "42P05") => Self::Unusable,
             // Invalid authorization, invalid catalog name; insufficient_privilege.
             ("28" | "3D", _) | (_, "42501") => Self::Denied,

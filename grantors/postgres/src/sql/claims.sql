@@ -135,12 +135,12 @@ $leasehold$;
 
 -- Claims ready items for several requests, in order: up to `sizes[n]` for the worker `holders[n]`.
 --
--- The id of a claim is `ids[n]` if given, or else `prefix` (22 hex digits), a counter (4) and a mark (6): batched,
--- isolated or none.
+-- The id of a claim is `prefix` (22 hex digits), a counter (4) and a mark (6): batched, isolated or none.
+-- `ids` is unused. Dropping it would fail the statements that run while a migration commits.
 --
 -- A *suspect* is an item that may have killed its process: its claim has lapsed for the second time in a row, or before
--- its last attempt. A client whose `prefix` has the first bit set gets suspects only by asking with `sizes` '{0}'. That
--- claims one item, and marks the claim as isolated if the item is a suspect.
+-- its last attempt. A client gets suspects only by asking with `sizes` '{0}'. That claims one item, and marks the claim
+-- as isolated if the item is a suspect.
 --
 -- Returns
 --   'granted' for each claim, with the number of its request and the item's old place as `time_us`. Key, item and error
@@ -158,7 +158,7 @@ DECLARE
     at timestamptz := clock_timestamp();
     is_utf8 boolean := getdatabaseencoding() = 'UTF8';
     level int := 32768;
-    skips_suspects boolean := ascii(prefix) >= ascii('8') AND sizes <> '{0}';
+    skips_suspects boolean := sizes <> '{0}';
     has_suspect boolean := false;
     -- A cursor locks only the rows that are fetched.
     candidates NO SCROLL CURSOR FOR
@@ -268,11 +268,11 @@ BEGIN
     -- 3. Claim them all.
     IF places IS NOT NULL THEN
         RETURN QUERY UPDATE {schema}.item i SET
-            claim = coalesce(ids[c.n], (
+            claim = (
                 prefix || lpad(to_hex(c.counter), 4, '0') || CASE
                     WHEN counts[c.n] > 1 THEN 'ba7c4d' WHEN has_suspect AND sizes = '{0}' THEN '501050' ELSE '000000'
                 END
-            )::uuid),
+            )::uuid,
             last_error = CASE WHEN i.claim IS NULL THEN i.last_error ELSE {schema}.lost(i.holder) END,
             holder = names[c.n], token = {schema}.next_token(i.token), attempts = i.attempts + 1,
             due = clock_timestamp() + promise
