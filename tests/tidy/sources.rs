@@ -71,11 +71,9 @@ fn relative(path: &Path) -> String {
     path.components().map(|part| part.as_os_str().to_string_lossy()).collect::<Vec<_>>().join("/")
 }
 
-/// Returns the pages of the manual: those below `docs`, and `UPGRADING.md`.
+/// Returns the pages of the manual.
 pub(crate) fn pages() -> Vec<Source> {
-    let mut pages = pages_in(&["docs", "docs/internals"]);
-    pages.push(Source::read("UPGRADING.md"));
-    pages
+    pages_in(&["docs", "docs/internals"])
 }
 
 /// Returns the pages, and that of the benchmarks, which rustdoc shows too.
