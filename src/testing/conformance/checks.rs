@@ -39,9 +39,10 @@ fn ensure(holds: bool, found: impl FnOnce() -> String) -> Checked {
     if holds { Ok(()) } else { Err(found()) }
 }
 
-/// Checks that a request still waits.
-fn ensure_waits<G: Grantor<String>>(sent: &Sent<'_, G>, why: &str) -> Checked {
-    ensure(sent.answer().is_none(), || format!("a request was answered, and {why}"))
+/// Checks that a message has no response yet. `until` says what the grantor must wait for.
+fn ensure_waits<G: Grantor<String>>(sent: &Sent<'_, G>, until: &str) -> Checked {
+    let Some((_, answer)) = sent.answer() else { return Ok(()) };
+    Err(format!("{} got the response {answer:?}, but must stay pending {until}", sent.what))
 }
 
 fn micros(time: Duration) -> u64 {
@@ -91,7 +92,10 @@ fn finds_its_own_grant<G: Grantor<String>>(bench: &Bench<'_, G>) -> Checked {
     second.repeat();
     process.release(&first);
     bench.token(&second)?;
-    ensure_waits(&third, "one before it that was repeated has the resource")?;
+    ensure_waits(
+        &third,
+        "until the request before it is released: a repeated request keeps its place in the queue",
+    )?;
     process.release(&second);
     bench.token(&third).map(drop)
 }
@@ -132,7 +136,7 @@ fn serves_in_order<G: Grantor<String>>(bench: &Bench<'_, G>) -> Checked {
         let (process, next) = waiting.remove(0);
         bench.token(&next)?;
         for (_, later) in &waiting {
-            ensure_waits(later, "an earlier one has the resource")?;
+            ensure_waits(later, "until all earlier requests are released: the queue is FIFO")?;
         }
         (holder, held) = (process, next);
     }
@@ -241,7 +245,7 @@ fn revokes<G: Grantor<String>>(bench: &Bench<'_, G>) -> Checked {
     ensure(matches!(refused, Answer::Held(_)), || {
         format!("during the grace of a revocation, another request was answered {refused:?}")
     })?;
-    ensure_waits(&revoked, "the grace is not over")?;
+    ensure_waits(&revoked, "until the holder releases the grant or the grace period ends")?;
     one.release(&first);
     let over = bench.answer(&revoked)?;
     ensure(over == Answer::Over, || format!("a revocation was answered {over:?}"))
@@ -286,7 +290,10 @@ fn takes_over<G: Grantor<String>>(bench: &Bench<'_, G>) -> Checked {
     })?;
     let new = bench.token(&two.take_over("node 1", &key))?;
     ensure(new > token, || format!("token {new} took over from {token}"))?;
-    ensure_waits(&waiting, "the resource was taken over")?;
+    ensure_waits(
+        &waiting,
+        "until the new holder releases the grant: a takeover does not free the resource",
+    )?;
     let learned = bench.answer(&one.renew(&former, token))?;
     ensure(learned == Answer::Taken, || format!("the former holder was answered {learned:?}"))
 }
@@ -406,7 +413,7 @@ fn grants_permits<G: Grantor<String>>(bench: &Bench<'_, G>) -> Checked {
     let [first, second, third, fourth] = [true, false, true, true].map(ask);
     let (held, other) = (slot(bench, &gate, &first)?, slot(bench, &gate, &second)?);
     ensure(held.0 != other.0, || format!("two permits have {}", held.0))?;
-    ensure_held(bench, &ask(false), "all permits are taken")?;
+    ensure_held(bench, &ask(false), "until one of the permits is released")?;
     first.repeat();
     let again = slot(bench, &gate, &first)?;
     ensure(again.0 == held.0, || {
@@ -427,12 +434,12 @@ fn grants_readers_and_writers<G: Grantor<String>>(bench: &Bench<'_, G>) -> Check
     for reader in [&second, &first] {
         let (key, token) = slot(bench, &gate, reader)?;
         ensure_held(bench, &process.ask_pool(&gate, Pool::Shared, false), "a writer waits")?;
-        ensure_waits(&writer, "a reader has the pool")?;
+        ensure_waits(&writer, "until all earlier readers have released their slots")?;
         process.release_id(reader.id, &key);
         last = last.max(token);
     }
     let token = bench.token(&writer)?;
-    ensure_waits(&third, "a writer has the pool")?;
+    ensure_waits(&third, "until the writer before it releases the gate")?;
     process.release(&writer);
     let next = slot(bench, &gate, &third)?.1.min(slot(bench, &gate, &fourth)?.1);
     ensure(last < token && token < next, || {

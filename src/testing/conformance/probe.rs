@@ -145,7 +145,8 @@ pub(super) struct Sent<'a, G> {
     key: String,
     number: Cell<u64>,
     write: Write<'a>,
-    what: String,
+    /// Names the message in a report.
+    pub(super) what: String,
     /// When it was sent last, in microseconds.
     pub(super) at: Cell<u64>,
 }
