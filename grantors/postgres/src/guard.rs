@@ -181,8 +181,8 @@ fn check_of<K: Key + fmt::Display>(lease: &Lease<K>) -> Check<K> {
 }
 
 fn check_of_watch<K: Key + fmt::Display>(watch: &Watch<K>) -> Check<K> {
-    let key = watch.__stored_key().unwrap_or_else(|| watch.key().to_string());
-    let check = Check::of_row(watch.clone(), key, watch.__store_name());
+    let key = watch.stored_key().unwrap_or_else(|| watch.key().to_string());
+    let check = Check::of_row(watch.clone(), key, watch.store_name());
     Check { claim: claim_of(watch.key()), ..check }
 }
 
