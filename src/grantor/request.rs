@@ -202,7 +202,7 @@ impl<K> Renew<K> {
     }
 
     /// Returns a new value for the grant. Unless the grant has a higher version, store it before responding with
-    /// [`kept`](Self::kept), [`draining`](Self::draining) or [`revoked`](Self::revoked). `None` leaves the stored value unchanged.
+    /// [`kept`](Self::kept) or [`draining`](Self::draining). `None` leaves the stored value unchanged.
     #[must_use]
     pub fn value(&self) -> Option<&Payload> {
         self.value.as_ref()
@@ -213,18 +213,11 @@ impl<K> Renew<K> {
         self.message.answer(Answer::Kept(keeps));
     }
 
-    /// Responds that the grant was revoked and not renewed. The holder must finish within `left`, the rest of the grace
-    /// period, counted from when the request was sent.
-    ///
-    /// The grantor must reserve the resource for that long, even if it promised less before. A crashed holder then
-    /// blocks the resource for the whole grace period, so prefer [`draining`](Self::draining).
-    pub fn revoked(self, left: Duration) {
-        self.draining(left, left);
-    }
-
     /// Responds that the grant was revoked, and its holder must finish within `left`, but that the resource is kept
     /// only for `keeps`, as after [`kept`](Self::kept). The holder keeps renewing until the grace ends, so its crash
     /// frees the resource after one promise. Both times count from when the request was sent.
+    ///
+    /// A grantor that reserves the resource for the whole grace period passes `left` for both.
     pub fn draining(self, left: Duration, keeps: Duration) {
         self.message.answer(Answer::Revoked { left, keeps: keeps.min(left) });
     }
