@@ -31,17 +31,18 @@ pub(crate) enum Storage {
     /// In a table that has other callers, or with a grantor. Those could not have a task probed.
     Shared,
     /// As for `Private`, in a test that wants the production mode on a simulated clock.
+    #[cfg(feature = "_test_hooks")]
     PrivateAsInProduction,
 }
 
 impl IdleMode {
     /// Chooses the mode. `on_fork` makes the waker that shortens distant deadlines in a forked child.
     pub(crate) fn choose(driver: &TimeDriver, storage: Storage, on_fork: Waker) -> Self {
-        if driver.is_simulated && storage != Storage::PrivateAsInProduction {
-            return Self::Timers;
-        }
         let allows_distant_deadlines = match storage {
-            Storage::Private | Storage::PrivateAsInProduction => true,
+            #[cfg(feature = "_test_hooks")]
+            Storage::PrivateAsInProduction => true,
+            _ if driver.is_simulated => return Self::Timers,
+            Storage::Private => true,
             Storage::SoleTable => driver.max_term >= LONGEST_TERM_MIN,
             Storage::Shared => false,
         };

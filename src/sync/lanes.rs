@@ -6,6 +6,7 @@
 
 use core::cell::Cell;
 
+#[cfg(feature = "_test_hooks")]
 use crate::sync::std_once::OnceLock;
 use crate::sync::{locals, thread_number};
 
@@ -14,6 +15,7 @@ pub(crate) const LANES: usize =
     if cfg!(any(leasehold_loom, leasehold_shuttle, miri)) { 2 } else { 32 };
 
 /// Once set, a holder splits into lanes when its roster grows. For `benches/sharing`, whose threads never collide.
+#[cfg(feature = "_test_hooks")]
 pub static EAGER_LANES: OnceLock<()> = OnceLock::new();
 
 /// The kinds of structure that have lanes. A thread has one choice per kind, for all instances of that kind.

@@ -5,6 +5,7 @@ use core::borrow::Borrow;
 use core::fmt;
 use core::future::Future;
 use core::hash::BuildHasher;
+use core::mem;
 use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
@@ -15,9 +16,11 @@ use crate::id::HolderId;
 use crate::key::Key;
 use crate::key::hasher::DefaultHashBuilder;
 use crate::key::into_key::IntoKey;
+use crate::table::engine::state::Engine;
 use crate::table::engine::wait::{GrantedOrQueued, NotQueued};
 use crate::table::lease::LeaseGuard;
 use crate::table::lease_table::LeaseTable;
+use crate::table::store::handle::Handle;
 use crate::table::store::hash::Hash;
 use crate::table::waiting::queues::{MaxWaiters, Ticket};
 use crate::table::waiting::waiters::NotGranted;
@@ -148,5 +151,26 @@ impl<K: Key, S: BuildHasher, C: Clock> Drop for Queued<'_, K, S, C> {
 impl<K: Key, S: BuildHasher, C: Clock> fmt::Debug for Queued<'_, K, S, C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Queued").field("holder", &self.holder).finish_non_exhaustive()
+    }
+}
+
+impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
+    /// Returns whether a lease that was granted to a waiter is still valid. If it is not, the lease is released, as
+    /// others may wait for it.
+    fn is_in_time(&self, handle: &Handle) -> bool {
+        // This releases the lease also if the check panics.
+        let back = self.give_back(handle);
+        let in_time = self.check(handle).is_ok();
+        if in_time {
+            mem::forget(back);
+        }
+        in_time
+    }
+
+    /// Takes a waiter out of its queue, and releases the lease if it was granted one.
+    fn abandon(&self, hash: Hash, ticket: Ticket) {
+        if let Ok(handle) = self.leave(hash, ticket) {
+            drop(self.give_back(&handle));
+        }
     }
 }

@@ -3,10 +3,12 @@
 use core::cell::Cell;
 use std::io;
 
+#[cfg(feature = "_test_hooks")]
 use crate::sync::std_arc::Arc;
 use crate::sync::{IS_MODEL, panics, thread};
 
 /// Is called before each thread starts, so that tests can make a spawn fail.
+#[cfg(feature = "_test_hooks")]
 type Gate = Arc<dyn Fn() -> io::Result<()> + Send + Sync>;
 
 #[derive(Clone)]
@@ -14,13 +16,19 @@ pub(crate) struct ThreadSettings {
     /// The name of the workers.
     pub(crate) name: String,
     pub(crate) stack_size: Option<usize>,
+    #[cfg(feature = "_test_hooks")]
     pub(crate) gate: Option<Gate>,
 }
 
 impl ThreadSettings {
     #[inline]
     pub(crate) fn new() -> Self {
-        Self { name: "leasehold-job".into(), stack_size: None, gate: None }
+        Self {
+            name: "leasehold-job".into(),
+            stack_size: None,
+            #[cfg(feature = "_test_hooks")]
+            gate: None,
+        }
     }
 
     #[inline]
@@ -30,6 +38,7 @@ impl ThreadSettings {
 
     #[inline]
     pub(super) fn spawn(&self, name: &str, run: Box<dyn FnOnce() + Send>) -> io::Result<()> {
+        #[cfg(feature = "_test_hooks")]
         self.gate.as_ref().map_or(Ok(()), |gate| gate())?;
         let Some(bytes) = self.stack_size else { return thread::spawn(name, run) };
         std::thread::Builder::new().name(name.into()).stack_size(bytes).spawn(run).map(drop)
@@ -53,6 +62,7 @@ macro_rules! thread_setters {
         }
 
         /// Calls `gate` before each thread starts, and takes its error for the system's. This is for the crate's tests.
+        #[cfg(feature = "_test_hooks")]
         #[doc(hidden)]
         pub fn thread_gate(
             mut self,

@@ -1,5 +1,6 @@
 //! The timer wheel against a sorted map, with seeded random sequences, and at its limits.
 
+mod calls;
 mod model;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

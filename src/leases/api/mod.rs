@@ -12,6 +12,7 @@
 //! | `lease`, `keyed_lock`, `watch` | a held lease: for its worker, as the guard of a lock, and for observers |
 //! | `wait` | one call of `renew_until` |
 //! | `ended`, `revoked` | futures for the end of a lease |
+//! | `test_hooks` | constructors and queries that only this repository's tests have |
 
 pub(super) mod acquire;
 pub(super) mod acquire_all;
@@ -29,6 +30,8 @@ pub(super) mod leases;
 mod relaxed;
 pub(super) mod revoked;
 mod shrink;
+#[cfg(feature = "_test_hooks")]
+mod test_hooks;
 #[cfg(feature = "tokio")]
 mod tokio;
 mod unshared;

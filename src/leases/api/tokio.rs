@@ -1,6 +1,7 @@
 //! Leases on tokio's clock.
 
 use super::leases::Leases;
+use crate::idle::Storage;
 use crate::key::Key;
 use crate::table::lease_table::LeaseTable;
 
@@ -44,8 +45,8 @@ impl<K: Key> Leases<K> {
     #[doc(alias = "start_paused")]
     #[cfg_attr(docsrs, doc(cfg(feature = "tokio")))]
     pub fn on_tokio() -> Self {
-        Self::with_private_table(
-            &LeaseTable::<K>::builder().build_on_tokio().expect("the default settings are valid"),
-        )
+        let table =
+            LeaseTable::<K>::builder().build_on_tokio().expect("the default settings are valid");
+        Self::from_state(table.engine().leases(true, Storage::Private))
     }
 }

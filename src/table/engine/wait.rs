@@ -181,23 +181,4 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     pub(crate) fn give_back<'a>(&'a self, handle: &'a Handle) -> GiveBack<'a, K, S, C> {
         GiveBack { engine: self, handle }
     }
-
-    /// Returns whether a lease that was granted to a waiter is still valid. If it is not, the lease is released, as
-    /// others may wait for it.
-    pub(crate) fn is_in_time(&self, handle: &Handle) -> bool {
-        // This releases the lease also if the check panics.
-        let back = self.give_back(handle);
-        let in_time = self.check(handle).is_ok();
-        if in_time {
-            mem::forget(back);
-        }
-        in_time
-    }
-
-    /// Takes a waiter out of its queue, and releases the lease if it was granted one.
-    pub(crate) fn abandon(&self, hash: Hash, ticket: Ticket) {
-        if let Ok(handle) = self.leave(hash, ticket) {
-            drop(self.give_back(&handle));
-        }
-    }
 }

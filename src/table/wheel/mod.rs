@@ -4,23 +4,6 @@
 //! takes the same time however many entries there are. To advance takes time for each entry that becomes due, and none
 //! for the ticks that pass.
 //!
-//! ```
-//! use leasehold::wheel::Wheel;
-//!
-//! let mut wheel = Wheel::starting_at(1_000);
-//! wheel.insert(1_060, "tea");
-//! let soup = wheel.insert(1_300, "soup");
-//! wheel.refile(soup, 1_020)?;
-//! assert_eq!(wheel.next_due(), Some(1_020));
-//!
-//! let mut served = Vec::new();
-//! while let Some(due) = wheel.pop_due(2_000) {
-//!     served.push(due.id);
-//! }
-//! assert_eq!(served, ["soup", "tea"]);
-//! # Ok::<(), leasehold::wheel::StaleKey>(())
-//! ```
-//!
 //! # What is promised
 //!
 //! - An entry is returned when the wheel is advanced to its tick or beyond, and *never before*. Ticks are exact over
@@ -77,7 +60,7 @@ use self::seats::Seats;
 
 pub use self::seats::{Key, StaleKey};
 
-/// A hierarchical timer wheel with small ids. The head of its file says how it works, and has an example.
+/// A hierarchical timer wheel with small ids. The head of its file says how it works.
 #[derive(Clone)]
 pub struct Wheel<T> {
     /// The latest tick to which the wheel was advanced. Entries up to this tick are due.
@@ -90,15 +73,6 @@ pub struct Wheel<T> {
 }
 
 /// An entry that was due. Returned by [`Wheel::pop_due`].
-///
-/// # Example
-///
-/// ```
-/// # use leasehold::wheel::{Due, Wheel};
-/// let mut wheel = Wheel::starting_at(0);
-/// wheel.insert(5, 'a');
-/// assert_eq!(wheel.pop_due(7), Some(Due { tick: 5, id: 'a' }));
-/// ```
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Due<T> {
     /// The tick at which the entry was due: that of its insertion, or the wheel's [`now`](Wheel::now) if that was later
@@ -123,18 +97,6 @@ impl<T: Copy> Wheel<T> {
     ///
     /// If 2^29 chunks are in use, which have room for half a billion entries at least. Or if there are 2^32 − 1 seats,
     /// counting those that were used up by 2^31 entries each.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// # use leasehold::wheel::{Due, Wheel};
-    /// let mut wheel = Wheel::starting_at(100);
-    /// wheel.insert(u64::MAX, 'z');
-    /// wheel.insert(40, 'a');
-    /// assert_eq!(wheel.pop_due(100), Some(Due { tick: 100, id: 'a' }));
-    /// assert_eq!(wheel.pop_due(u64::MAX - 1), None);
-    /// assert_eq!(wheel.pop_due(u64::MAX), Some(Due { tick: u64::MAX, id: 'z' }));
-    /// ```
     #[inline]
     pub fn insert(&mut self, tick: u64, id: T) -> Key {
         let tick = tick.max(self.now);
@@ -155,18 +117,6 @@ impl<T: Copy> Wheel<T> {
     /// # Panics
     ///
     /// If the entry needs a chunk, and 2^29 chunks are in use.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// # use leasehold::wheel::Wheel;
-    /// let mut wheel = Wheel::starting_at(0);
-    /// let key = wheel.insert(50, 'a');
-    /// wheel.refile(key, 70)?;
-    /// assert_eq!(wheel.pop_due(69), None);
-    /// assert!(wheel.pop_due(70).is_some());
-    /// # Ok::<(), leasehold::wheel::StaleKey>(())
-    /// ```
     #[inline]
     pub fn refile(&mut self, key: Key, tick: u64) -> Result<(), StaleKey> {
         let position = self.seats.find(key)?;
@@ -187,16 +137,7 @@ impl<T: Copy> Wheel<T> {
     }
 
     /// Removes an entry before it is due, and returns its id. Returns `None` if the key is stale.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// # use leasehold::wheel::Wheel;
-    /// let mut wheel = Wheel::starting_at(0);
-    /// let key = wheel.insert(50, 'a');
-    /// assert_eq!(wheel.remove(key), Some('a'));
-    /// assert_eq!(wheel.remove(key), None);
-    /// ```
+    #[cfg(feature = "_test_hooks")]
     #[inline]
     pub fn remove(&mut self, key: Key) -> Option<T> {
         let position = self.seats.find(key).ok()?;
@@ -210,21 +151,6 @@ impl<T: Copy> Wheel<T> {
     /// entry is due by then. A caller with a budget may stop earlier: the other entries stay due.
     ///
     /// If `to` is before [`now`](Self::now), as after a step back of the clock, this does nothing.
-    ///
-    /// # Example
-    ///
-    /// A few entries at a time:
-    ///
-    /// ```
-    /// # use leasehold::wheel::Wheel;
-    /// let mut wheel = Wheel::starting_at(0);
-    /// (1..=5).for_each(|tick| _ = wheel.insert(tick, tick));
-    /// for _ in 0..3 {
-    ///     let Some(due) = wheel.pop_due(5) else { break };
-    ///     println!("{} is over", due.id);
-    /// }
-    /// assert_eq!(wheel.next_due(), Some(4));
-    /// ```
     #[inline]
     #[must_use = "the entry was taken out of the wheel"]
     pub fn pop_due(&mut self, to: u64) -> Option<Due<T>> {
@@ -257,18 +183,6 @@ impl<T: Copy> Wheel<T> {
     ///
     /// This is never later than the tick of the first entry, and is usually that tick. It may be earlier if an entry
     /// with that tick was removed or refiled since. Advancing to it then returns nothing, and finds the right tick.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// # use leasehold::wheel::Wheel;
-    /// let mut wheel = Wheel::starting_at(0);
-    /// let (first, second) = (wheel.insert(65, 'a'), wheel.insert(66, 'b'));
-    /// wheel.remove(first);
-    /// assert_eq!(wheel.next_due(), Some(65)); // They were in one bucket.
-    /// assert_eq!(wheel.pop_due(65), None);
-    /// assert_eq!(wheel.next_due(), Some(66));
-    /// ```
     #[must_use]
     pub fn next_due(&self) -> Option<u64> {
         self.buckets.first().map(|first| self.buckets.bound(first))
@@ -280,16 +194,6 @@ impl<T: Copy> Wheel<T> {
     }
 
     /// Returns the latest tick to which the wheel was advanced.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// # use leasehold::wheel::Wheel;
-    /// let mut wheel = Wheel::<u32>::starting_at(100);
-    /// assert_eq!(wheel.pop_due(250), None);
-    /// assert_eq!(wheel.pop_due(200), None);
-    /// assert_eq!(wheel.now(), 250);
-    /// ```
     #[must_use]
     pub const fn now(&self) -> u64 {
         self.now
@@ -302,6 +206,7 @@ impl<T: Copy> Wheel<T> {
     }
 
     /// Returns whether there are no entries.
+    #[cfg(feature = "_test_hooks")]
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.len() == 0

@@ -9,19 +9,6 @@ const NONE: u32 = u32::MAX;
 ///
 /// When its entry was due or was removed, the key is [stale](StaleKey). It stays so even if the memory of the entry is
 /// used again.
-///
-/// # Example
-///
-/// ```
-/// # use leasehold::wheel::Wheel;
-/// let mut wheel = Wheel::starting_at(0);
-/// let first = wheel.insert(5, 'a');
-/// wheel.remove(first);
-/// let second = wheel.insert(5, 'b');
-/// assert_ne!(first, second);
-/// assert_eq!(wheel.remove(first), None);
-/// assert_eq!(wheel.remove(second), Some('b'));
-/// ```
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Key {
     pub(super) seat: u32,
@@ -29,16 +16,6 @@ pub struct Key {
 }
 
 /// The error of a key whose entry is no longer in the wheel: the entry was due, or was removed. Insert the id again.
-///
-/// # Example
-///
-/// ```
-/// # use leasehold::wheel::{StaleKey, Wheel};
-/// let mut wheel = Wheel::starting_at(0);
-/// let key = wheel.insert(5, 'a');
-/// assert!(wheel.pop_due(5).is_some());
-/// assert_eq!(wheel.refile(key, 9), Err(StaleKey));
-/// ```
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StaleKey;
 
