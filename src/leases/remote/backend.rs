@@ -34,9 +34,9 @@ pub(super) fn leases_state<K: Key>(remote: Arc<Remote<K>>) -> Arc<LeasesState<K>
 }
 
 impl<K: Key> LeasesState<K> {
-    /// Returns the connection to the grantor, unless the leases are only a scope of it.
+    /// Returns the connection to the grantor, unless the leases are a scope with another key type.
     pub(super) fn connection(&self) -> Option<&Arc<Remote<K>>> {
-        self.remote()?.connection()?.downcast_ref()
+        self.remote()?.connection().downcast_ref()
     }
 }
 
@@ -199,8 +199,8 @@ impl<K: Key, R: Key> Control<K> for RemoteBackend<K, R> {
 }
 
 impl<K: Key, R: Key> RemoteControl<K> for RemoteBackend<K, R> {
-    fn connection(&self) -> Option<&dyn Any> {
-        self.scope().is_none().then_some(&self.remote)
+    fn connection(&self) -> &dyn Any {
+        &self.remote
     }
 
     fn permits(&self) -> Option<Compose<K>> {

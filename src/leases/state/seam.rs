@@ -215,8 +215,8 @@ pub(crate) trait LocalControl<K: Key>: Send + Sync {
 /// The calls of `Leases` that only a grantor can serve. The trait hides the key type of the connection, and keeps its
 /// code out of programs that have only in-process leases.
 pub(crate) trait RemoteControl<K: Key>: Send + Sync {
-    /// Returns the connection, unless the leases are a scope of it. Only the remote backend knows its type.
-    fn connection(&self) -> Option<&dyn Any>;
+    /// Returns the connection. Only the remote backend knows its type.
+    fn connection(&self) -> &dyn Any;
 
     /// Returns what serves permits and shared leases, unless the leases are a scope.
     fn permits(&self) -> Option<Compose<K>>;

@@ -6,6 +6,7 @@
 
 mod open;
 mod poller;
+mod scope;
 mod value;
 
 pub(super) use open::{connect, prefix};

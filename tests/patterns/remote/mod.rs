@@ -4,6 +4,7 @@ mod connection;
 mod election;
 mod reads;
 mod registry;
+mod scope;
 mod shards;
 mod simulation;
 

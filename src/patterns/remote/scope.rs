@@ -1,0 +1,51 @@
+//! `Leases::scope`: a named part of a connection, for patterns that are built outside this crate.
+
+use core::fmt::Display;
+
+use super::open::prefix;
+use crate::grantor::error::OpenError;
+use crate::key::Key;
+use crate::leases::{Connection, Leases, Scope};
+
+impl Leases {
+    /// Returns a view of these distributed leases under a name, so that several kinds of resource can share a connection.
+    ///
+    /// Scopes with the same name exclude each other in all processes, and those with different names never do. A scope
+    /// has its own key type, whose `Display` must differ for unequal keys. Its leases are
+    /// [stored](crate::docs::distributed#stored-keys) as `scope/NAME/KEY`.
+    ///
+    /// | Calls on a scope | Concern |
+    /// |---|---|
+    /// | [`owner`](Self::owner), [`revoke`](Self::revoke), [`list`](Self::list) | the leases under its name in all processes, by their keys within the scope |
+    /// | [`holdings`](Self::holdings), [`ends`](Self::ends), [`revoke_all`](Self::revoke_all), [`close`](Self::close) | only the leases acquired through this value and its clones |
+    /// | [`stats`](Self::stats), [`unanswered`](Self::unanswered) | the whole connection |
+    ///
+    /// `close` and `revoke_all` on the connection reach all of its scopes. A scope with `String` keys can contain further
+    /// scopes, elections, registries and shards, which stay open when it closes. A scope grants only plain leases.
+    ///
+    /// # Errors
+    ///
+    /// [`OpenError::InvalidName`], or [`OpenError::InProcess`]: within one process, create separate `Leases` instead.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::{Leases, grantor::Timing, testing::store::Store};
+    /// use std::time::Duration;
+    ///
+    /// let leases = Leases::on(Store::new().connect(Timing::new(Duration::from_secs(60))?));
+    /// let orders = leases.scope::<u64>("orders")?;
+    /// let users = leases.scope::<u64>("users")?;
+    ///
+    /// let order = orders.holder("node 1", Duration::from_secs(30)).acquire(3).wait()?;
+    /// assert_eq!(order.stored_key().as_deref(), Some("scope/orders/3"));
+    /// assert_eq!(users.owner(3).wait()?, None);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[doc(alias("namespace", "prefix"))]
+    pub fn scope<K: Key + Display>(&self, name: &str) -> Result<Leases<K>, OpenError> {
+        let connection = Connection::of(self).ok_or(OpenError::InProcess)?;
+        let prefix = prefix("scope", name)?;
+        Ok(Scope::new(connection, move |key: &K| format!("{prefix}{key}")).leases().clone())
+    }
+}
