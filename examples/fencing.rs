@@ -1,29 +1,25 @@
 //! A worker pauses for longer than its term, and another one takes over. Once the successor has presented its token, the
-//! first worker's late write is rejected, in memory and in a database.
+//! first worker's late write is rejected, in memory and in a database. A restart of the program is not fenced out.
 
 use std::time::Duration;
 
 use leasehold::{Fenced, Leases, Token};
 
-/// The program's run: tokens begin again with each. Take it from a sequence of the database.
-const RUN: u64 = 1;
-
-/// A row of a database, with columns for the run and the token. The statement that writes compares them:
+/// A row of a database, with a `BIGINT` column for the token. The statement that writes compares it:
 ///
-/// `UPDATE reports SET text = ?, run = ?, token = ? WHERE id = ? AND (run, token) <= (?, ?)`
+/// `UPDATE reports SET text = ?, token = ? WHERE id = ? AND token <= ?`
 struct Row {
     text: &'static str,
-    written_by: (u64, u64),
+    token: u64,
 }
 
 impl Row {
     /// Returns how many rows were written.
     fn update(&mut self, text: &'static str, token: Token) -> usize {
-        let writer = (RUN, token.get());
-        if self.written_by > writer {
+        if self.token > token.get() {
             return 0;
         }
-        *self = Self { text, written_by: writer };
+        *self = Self { text, token: token.get() };
         1
     }
 }
@@ -31,7 +27,8 @@ impl Row {
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let leases = Leases::new();
     let term = Duration::from_millis(200);
-    let (report, mut row) = (Fenced::new(""), Row { text: "", written_by: (0, 0) });
+    let report = Fenced::new("");
+    let mut row = Row { text: "", token: 0 };
 
     let slow = leases.holder("slow", term).acquire("report").wait()?;
     // The slow worker pauses here. The next one waits until the lease expires.
@@ -44,5 +41,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("in memory: {}", late.unwrap_err());
     println!("in the database: {} rows written", row.update("by the slow worker", slow.token()));
     println!("both reports are {:?} and {:?}", report.into_inner(), row.text);
+
+    // A restarted program has new leases, whose tokens are larger than the stored one.
+    let restarted = Leases::new().holder("restarted", term).acquire("report").wait()?;
+    assert_eq!(row.update("after a restart", restarted.token()), 1);
     Ok(())
 }

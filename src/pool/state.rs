@@ -18,6 +18,7 @@ use super::error::PoolError;
 use super::failures::Failures;
 use super::queue::Queue;
 use super::task::{Ending, Notice, TaskRef};
+use crate::clock::token_base::{TokenBase, TokenCounter};
 use crate::sync::Lock;
 use crate::sync::close_signal::CloseListener;
 use crate::sync::parker::Parker;
@@ -56,7 +57,7 @@ pub(super) struct State {
     pub(super) threads: usize,
     /// The limit on all workers, hung ones included.
     pub(super) max_threads: usize,
-    pub(super) last_token: u64,
+    pub(super) tokens: TokenCounter,
     /// The number of closures that have returned under their leases.
     pub(super) finished: u64,
     /// Boxed, so that a closure that succeeds touches fewer cache lines.
@@ -118,7 +119,7 @@ impl State {
             hung: 0,
             threads,
             max_threads,
-            last_token: 0,
+            tokens: TokenCounter::new(TokenBase::new()),
             finished: 0,
             failures: Box::default(),
             scan_interval: u64::MAX,

@@ -166,8 +166,7 @@ impl Worker {
             self.pool.supervisor.wake();
         }
         state.seats[self.seat].duty = Duty::Running(task.clone());
-        state.last_token += 1;
-        Next::Run(task, pick, Token::new(state.last_token).expect("it counts from 1"))
+        Next::Run(task, pick, state.tokens.draw())
     }
 
     /// Runs a closure whose lease has started. Returns the tick at which it has returned.

@@ -56,7 +56,7 @@
 //! assert_eq!(acquire(&locks, "db", "bob", ttl), None);
 //! ```
 //!
-//! Return the whole token. Its `fence()` starts over after a restart, so a resource that has stored one would reject the
+//! Return the whole token. Its `fence()` can fall after a restart, and a resource that has stored one would then reject the
 //! new holder.
 //!
 //! A session keeps its token for life. To rotate a credential or change the owner without freeing the key, keep that in

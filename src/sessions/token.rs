@@ -2,13 +2,12 @@
 
 use core::error::Error;
 use core::fmt;
-use core::hash::BuildHasher;
 use core::str::FromStr;
-use std::hash::RandomState;
 use std::time::UNIX_EPOCH;
 
 use crate::clock::wall;
 use crate::id::Token;
+use crate::sync::process;
 use crate::sync::std_atomic::{AtomicU64, Ordering};
 
 /// Identifies one session of one [`Sessions`](super::Sessions). The client sends it back with the key.
@@ -49,7 +48,7 @@ impl SessionToken {
     pub const INVALID: Self = Self { issuer: Issuer(0), fence: Token::new(1).unwrap() };
 
     /// Returns the token's lower 64 bits, for a [`Fence`](crate::Fence) or a protocol with numeric tokens. They rise per
-    /// key, but start over in each `Sessions`.
+    /// key, but only within one `Sessions`: each starts at a random number.
     #[must_use]
     pub const fn fence(self) -> Token {
         self.fence
@@ -68,10 +67,9 @@ impl Issuer {
         static LAST_PROCESS: AtomicU64 = AtomicU64::new(0);
         let now = wall::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let mut millis = now.as_millis() as u64;
-        // Forked siblings inherit the keys of `RandomState`, so these bits also depend on what differs between them.
-        let process = if cfg!(unix) { u64::from(std::process::id()) } else { 0 };
-        let random = RandomState::new().hash_one((process, now)) >> (u64::BITS - RANDOM_BITS);
-        // They inherit `LAST` too, and would all count on from it. So a process's first id is in a later millisecond.
+        let process = process::id();
+        let random = wall::nonce() >> (u64::BITS - RANDOM_BITS);
+        // Forked siblings inherit `LAST`, and would all count on from it. So a process's first id is in a later millisecond.
         // Acquire: pairs with the store below, so that this thread counts on from that first id.
         if LAST_PROCESS.load(Ordering::Acquire) != process {
             // Relaxed: only the value matters.

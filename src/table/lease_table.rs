@@ -264,7 +264,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
 
     /// Renews a lease as [`renew`](Self::renew) does, for a holder that has kept only its key and token.
     ///
-    /// Tokens start over in each table. If clients can outlive the table, use [`Sessions`](crate::Sessions).
+    /// A token of another table, such as one from before a restart, is rejected with [`Lost::Gone`].
     ///
     /// # Errors
     ///
@@ -348,7 +348,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// fails its next check. To a holder of a [`Lease`](crate::Lease), the cause is usually `Revoked`. It is `Expired`
     /// once the key has been evicted, which can happen at once if this was the key's first lease.
     ///
-    /// Tokens start over in each table, and are no secrets.
+    /// A token of another table is rejected. Tokens are no secrets, so authenticate the clients.
     ///
     /// # Errors
     ///

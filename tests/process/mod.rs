@@ -28,3 +28,5 @@ mod shrinking;
 mod stacks;
 mod stopped_tasks;
 mod threads;
+#[cfg(not(any(leasehold_core_tests, leasehold_tiny)))]
+mod tokens;

@@ -9,6 +9,7 @@ mod eviction;
 mod failures;
 mod harness;
 mod hostile;
+mod restarts;
 mod shutdown;
 mod simulation;
 mod stalls;

@@ -31,6 +31,7 @@ use super::line::{Classes, Line, capacity};
 use super::os_pages::{OsPages, Purged};
 use super::survey::{GRANTS_PER_SAMPLE, Survey};
 use super::upkeep::{Upkeep, UpkeepFlag};
+use crate::clock::token_base::TokenBase;
 use crate::counters::measures::Measures;
 use crate::counters::stripes::Stripes;
 use crate::id::Token;
@@ -67,6 +68,8 @@ pub(crate) struct Spot<'a> {
 pub(crate) struct Index {
     hasher: DefaultHashBuilder,
     levels: LevelWord,
+    /// Added to the counters of the lines, which start as zeroed memory that is not yet resident.
+    token_base: TokenBase,
     /// Parts of the table, which the owner of the index keeps alive.
     stripes: NonNull<Stripes>,
     measures: NonNull<Measures>,
@@ -101,6 +104,7 @@ impl Index {
         Self {
             hasher: DefaultHashBuilder::default(),
             levels: LevelWord::default(),
+            token_base: TokenBase::new(),
             stripes: stripes.into(),
             measures: measures.into(),
             timers: timers.into(),
@@ -244,7 +248,7 @@ impl Index {
         };
 
         // Steps 3 and 4 have acquired the draws of all earlier leases on the key.
-        let token = line.draw();
+        let token = line.draw(&self.token_base);
         if number != 0 && !IS_MODEL && hash.is_one_in(GRANTS_PER_SAMPLE, token.get()) {
             self.return_if_sparse();
         }
@@ -486,19 +490,19 @@ impl Index {
     /// Draws a token for a key. All its tokens come from one counter, so growth cannot reorder them.
     #[inline(always)]
     pub(crate) fn draw_token(&self, hash: KeyHash) -> Token {
-        self.first_line(hash.position(LINES[0])).draw()
+        self.first_line(hash.position(LINES[0])).draw(&self.token_base)
     }
 
     /// Draws a token for a lease in the table.
     #[inline(always)]
     pub(crate) fn draw_for_counted(&self, counted: Counted) -> Token {
-        self.first_line(counted.position()).draw()
+        self.first_line(counted.position()).draw(&self.token_base)
     }
 
     /// Draws a token for the heir of a cell.
     #[inline(always)]
     pub(crate) fn draw_for_occupant(&self, cell: Cell) -> Token {
-        self.first_line(self.locate(cell).1).draw()
+        self.first_line(self.locate(cell).1).draw(&self.token_base)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::cell::{Cell, Claim, TAKEN, inspect, is_taken, peek, tag_of};
 use super::key_hash::KeyHash;
+use crate::clock::token_base::TokenBase;
 use crate::id::Token;
 use crate::mem::os::simulated::Words;
 use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
@@ -226,14 +227,13 @@ impl Line {
 
     /// Draws a token that is larger than all earlier ones of this line.
     #[inline(always)]
-    pub(super) fn draw(&self) -> Token {
+    pub(super) fn draw(&self, base: &TokenBase) -> Token {
         // AcqRel: if a successor in the table has drawn first, the caller then finds that its own lease was replaced.
         let last = self.words[TOKEN].fetch_add(TOKEN_STEP, Ordering::AcqRel);
-        Token::new(last.wrapping_add(TOKEN_STEP) / TOKEN_STEP)
-            .expect("a line draws fewer than 2^63 tokens")
+        base.issue(last / TOKEN_STEP)
     }
 
-    /// Returns the last token, as a hint.
+    /// Returns how many tokens were drawn, as a hint.
     pub(super) fn draws(&self) -> u64 {
         peek(&self.words[TOKEN]) / TOKEN_STEP
     }

@@ -44,6 +44,7 @@ use super::line::{GroupLines, ProducerLine, WorkerLine};
 #[cfg(feature = "tracing")]
 use super::unlogged::Unlogged;
 use crate::clock::TickRate;
+use crate::clock::token_base::{TokenBase, TokenCounter};
 use crate::collections::key_index::{Indexed, KeyIndex};
 use crate::key::Key;
 use crate::monitor::queue::QueueMetrics;
@@ -106,6 +107,7 @@ pub(super) struct State<K: Key, T> {
     read: u64,
     /// The next place, ticket or number of a claim.
     next_number: u64,
+    tokens: TokenCounter,
     pub(super) max_attempts: u32,
     is_closed: bool,
     /// No item is delivered any more: the queue was drained, or its leases are closed.
@@ -158,6 +160,7 @@ impl<K: Key, T> State<K, T> {
             now: 0,
             read: 0,
             next_number: 0,
+            tokens: TokenCounter::new(TokenBase::new()),
             max_attempts,
             is_closed: false,
             is_stopped: false,

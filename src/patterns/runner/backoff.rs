@@ -5,7 +5,6 @@ use core::time::Duration;
 
 use foldhash::quality::FixedState;
 
-use crate::id::Token;
 use crate::sync::panics;
 
 /// The delay that follows a delay of zero, which doubling would never leave.
@@ -20,9 +19,8 @@ pub(super) struct Backoff {
 }
 
 impl Backoff {
-    /// Returns the delay after a failed attempt. The key and the token select the jitter: tokens of different keys are
-    /// often equal.
-    pub(super) fn delay(&self, attempt: u32, key: &impl Hash, token: Token) -> Duration {
+    /// Returns the delay after a failed attempt. The key and the attempt select the jitter.
+    pub(super) fn delay(&self, attempt: u32, key: &impl Hash) -> Duration {
         let double =
             |delay: Duration, _| if delay.is_zero() { AFTER_ZERO } else { delay.saturating_mul(2) };
         // 94 doublings take a nanosecond to `Duration::MAX`.
@@ -30,7 +28,7 @@ impl Backoff {
         // At the maximum the range extends downwards, so that retries stay spread out.
         let high = base.saturating_add(base / 2).min(self.max);
         let low = (high - high / 3).max(self.min);
-        let hash = panics::catch(|| FixedState::with_seed(self.seed).hash_one((key, token)));
+        let hash = panics::catch(|| FixedState::with_seed(self.seed).hash_one((key, attempt)));
         let random = hash.unwrap_or_default() as u8;
         low + (high - low) / 256 * u32::from(random)
     }
@@ -47,8 +45,7 @@ mod tests {
         for (index, &min) in bounds.iter().enumerate() {
             for &max in &bounds[index..] {
                 for attempt in [0, 1, 2, 33, 65, u32::MAX] {
-                    let delay =
-                        Backoff { min, max, seed: 1 }.delay(attempt, &1, Token::new(7).unwrap());
+                    let delay = Backoff { min, max, seed: 1 }.delay(attempt, &1);
                     assert!((min..=max).contains(&delay), "{min:?} {max:?} {attempt}");
                 }
             }

@@ -4,12 +4,12 @@ use core::ptr::NonNull;
 
 use crossbeam_utils::CachePadded;
 
-use crate::clock::Clock;
+use crate::clock::{Clock, wall};
 use crate::counters::stripes::Stripes;
-use crate::sync::Lock;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::pin::Pinned;
 use crate::sync::std_arc::Arc;
+use crate::sync::{IS_REPLAYABLE, Lock};
 use crate::table::events::ended::{EndCause, EndEvent};
 use crate::table::events::hub::Hub;
 use crate::table::store::admission::Admission;
@@ -31,6 +31,17 @@ const DEPTH_SLACK: u32 = 8;
 
 /// A page is *shallow* if at most this many bits of the hash select it, or if it is the only one of its shard.
 const SHALLOW_BITS: u32 = 6;
+
+/// A table counts its incarnations from a random number of so many bits. Its tokens are then below 2^53 for the first 2^34
+/// insertions.
+const ORIGIN_BITS: u32 = 34;
+
+/// Returns what a new table counts its incarnations from, so that it rejects the tokens of other tables.
+///
+/// A token has no room for the time, which would also order them.
+fn random_origin() -> u64 {
+    if IS_REPLAYABLE { 0 } else { wall::nonce() >> (u64::BITS - ORIGIN_BITS) }
+}
 
 /// The settings of the builder that operations need. Times are in ticks.
 #[derive(Clone, Copy, Debug)]
@@ -133,6 +144,8 @@ pub(crate) struct Shard<K> {
     pub(crate) due_pages: Arc<DuePages<K>>,
     /// The number of shards of the table.
     shards: u64,
+    /// What the shard counts its incarnations from.
+    origin: u64,
     /// The number of pages in use.
     pages: AtomicU64,
     pub(crate) queues: Box<CachePadded<LockedQueues>>,
@@ -141,7 +154,7 @@ pub(crate) struct Shard<K> {
 }
 
 pub(crate) struct Counters {
-    /// The last incarnation that was drawn. Each shard counts from its own number in steps of `shards`, so no two keys
+    /// The last incarnation that was drawn. Shards count from consecutive origins in steps of `shards`, so no two keys
     /// of a table have the same incarnation: pages go from shard to shard, and a stale handle knows its lease by the
     /// incarnation.
     incarnations: AtomicU64,
@@ -172,8 +185,9 @@ impl<K> Shard<K> {
         }
         let shortcut = Shortcut::new(&pages, shards.ilog2());
         let mut all = Vec::with_capacity(shards);
+        let origin = random_origin();
         for (number, pages) in pages.chunks(1 << depth).enumerate() {
-            let incarnations = (number as u64, shards as u64);
+            let incarnations = (origin + number as u64, shards as u64);
             all.push(Self::new(pages, incarnations, shortcut.clone(), arena, due_pages).into());
         }
         (all.into(), shortcut)
@@ -182,7 +196,7 @@ impl<K> Shard<K> {
     /// Makes a shard with these pages. Their number is a power of two, and they are in the order of their prefixes.
     fn new(
         pages: &[NonNull<Page<K>>],
-        (number, shards): (u64, u64),
+        (origin, shards): (u64, u64),
         shortcut: Shortcut<K>,
         arena: &Arc<Arena<K>>,
         due_pages: &Arc<DuePages<K>>,
@@ -192,10 +206,11 @@ impl<K> Shard<K> {
             arena: arena.clone(),
             due_pages: due_pages.clone(),
             counters: CachePadded::new(Counters {
-                incarnations: AtomicU64::new(number),
+                incarnations: AtomicU64::new(origin),
                 permit_token: Lock::new(0),
             }),
             shards,
+            origin,
             pages: AtomicU64::new(pages.len() as u64),
             queues: Box::default(),
         }
@@ -247,7 +262,7 @@ impl<K> Shard<K> {
 
     /// Returns whether the shard has never had a key, and has drawn no token.
     pub(crate) fn is_unused(&self) -> bool {
-        self.last_incarnation() < self.shards
+        self.last_incarnation() == self.origin
     }
 
     /// Returns the last incarnation that was drawn.

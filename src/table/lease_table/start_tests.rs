@@ -1,6 +1,6 @@
 //! A table that starts near any boundary of its words behaves like one that starts an hour after zero.
 //!
-//! Tokens and evictions depend on the layout, so the tables that are compared get the same seed.
+//! Tokens and evictions depend on the layout, so the tables that are compared get the same seed and first incarnations.
 
 use std::time::Duration;
 
@@ -25,6 +25,9 @@ fn trace(start: u64, seed: u64) -> Vec<String> {
     let builder = LeaseTable::builder().shards(2).hasher(FixedState::default());
     let mut table = builder.clock(clock.clone()).build().unwrap();
     Arc::get_mut(&mut table.engine).unwrap().hasher.seed = seed;
+    for (number, shard) in (0..).zip(&table.engine.shards) {
+        shard.set_incarnations(number);
+    }
     let mut rng = Rng::with_seed(seed);
     let mut grants = Vec::new();
     let mut trace = Vec::new();

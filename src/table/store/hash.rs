@@ -14,11 +14,9 @@ use core::hash::{BuildHasher, Hash as StdHash};
 
 use crate::key::hasher::DefaultHashBuilder;
 use crate::sync::std_atomic::{AtomicU64, Ordering};
+use crate::sync::{IS_REPLAYABLE, process};
 use crate::table::store::slot::SLOTS;
 use crate::table::store::word::{TAG_MASK, identity_bits};
-
-/// Whether every table has the same layout. Models and fuzz targets must be reproducible.
-const IS_UNSEEDED: bool = cfg!(any(leasehold_loom, leasehold_shuttle, fuzzing));
 
 /// The number of a hash's low bits that choose its home. Their values are many more than the slots, whose number is not
 /// a power of two, so that every slot is the home of about as many hashes.
@@ -59,16 +57,15 @@ fn random_seed() -> u64 {
     static TABLES: AtomicU64 = AtomicU64::new(0);
     // Relaxed: any read-modify-write gives each caller its own number.
     let table = TABLES.fetch_add(1, Ordering::Relaxed);
-    // A forked child inherits both that seed and the count. Only Unix forks, and WebAssembly has no process id.
-    let process = if cfg!(unix) { std::process::id() } else { 0 };
-    DefaultHashBuilder::default().hash_one(table ^ (u64::from(process) << 32))
+    // A forked child inherits both that seed and the count.
+    DefaultHashBuilder::default().hash_one(table ^ (process::id() << 32))
 }
 
 impl<S: BuildHasher> KeyHasher for Seeded<S> {
     #[inline]
     fn hash_key<Q: StdHash + ?Sized>(&self, key: &Q) -> u64 {
         let hash = self.inner.hash_one(key);
-        if IS_UNSEEDED {
+        if IS_REPLAYABLE {
             hash
         } else if typeid::of::<S>() == typeid::of::<DefaultHashBuilder>() {
             // Its hashes differ in many bits. It needs the seed too, as the clones of a builder share its own.

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 use foldhash::fast::FixedState;
 
 use super::conformance::Rule;
+use crate::clock::token_base::{TokenBase, TokenCounter};
 use crate::clock::{Clock, ManualClock, StdClock};
 use crate::grantor::{
     Ask, Grantor, List, Listed, Payload, Release, Renew, Request, RequestId, Revoke, Timing,
@@ -75,7 +76,7 @@ type HashMap<K, V> = std::collections::HashMap<K, V, FixedState>;
 
 struct Rows<K> {
     rows: HashMap<K, Row<K>>,
-    last_token: u64,
+    tokens: TokenCounter,
     watchers: Vec<Watcher>,
 }
 
@@ -135,7 +136,7 @@ type Answer = Box<dyn FnOnce() + Send>;
 struct Look<'a, K: Key> {
     store: &'a Shared<K>,
     now: u64,
-    last_token: &'a mut u64,
+    tokens: &'a mut TokenCounter,
     watchers: &'a mut Vec<Watcher>,
     answers: &'a mut Vec<Answer>,
 }
@@ -200,8 +201,11 @@ impl<K: Key> Look<'_, K> {
         let Waiting { mut ask, timing, .. } = waiting;
         // The holder counts from here, and not from when it began to wait.
         ask.sending();
-        *self.last_token += u64::from(!self.breaks(Rule::TokensRise) || *self.last_token == 0);
-        let token = Token::new(*self.last_token).expect("it was raised");
+        let token = if self.breaks(Rule::TokensRise) {
+            TokenBase::ONE.issue(0)
+        } else {
+            self.tokens.draw()
+        };
         let grant = row.grant.insert(Grant {
             id: ask.id(),
             key,
@@ -454,10 +458,10 @@ impl<K: Key> Shared<K> {
     fn with<R>(&self, act: impl FnOnce(&mut Look<'_, K>, &mut HashMap<K, Row<K>>) -> R) -> R {
         let mut answers = Vec::new();
         let mut guard = self.rows.lock();
-        let Rows { rows, last_token, watchers } = &mut *guard;
+        let Rows { rows, tokens, watchers } = &mut *guard;
         let now = self.clock.now();
         let done =
-            act(&mut Look { store: self, now, last_token, watchers, answers: &mut answers }, rows);
+            act(&mut Look { store: self, now, tokens, watchers, answers: &mut answers }, rows);
         drop(guard);
         answers.into_iter().for_each(|answer| answer());
         done
@@ -504,26 +508,36 @@ impl<K: Key> Store<K> {
     pub fn new() -> Self {
         let shared = Arc::new_cyclic(|own: &Weak<Shared<K>>| {
             let job = SharedThread::add(own.clone()).expect("a thread looks after the store");
-            Self::shared(Arc::new(StdClock::new()), Some(job), None)
+            Self::shared(Arc::new(StdClock::new()), TokenBase::new(), Some(job), None)
         });
         Self { shared }
     }
 
     /// Creates a store that uses a manual clock. Call [`run`](Self::run) after advancing it.
+    ///
+    /// Its tokens count from 1, so that a simulation can be replayed.
     #[must_use]
     pub fn by_hand(clock: ManualClock) -> Self {
-        Self { shared: Arc::new(Self::shared(Arc::new(clock), None, None)) }
+        Self { shared: Arc::new(Self::shared(Arc::new(clock), TokenBase::ONE, None, None)) }
     }
 
     /// Creates a store that deliberately breaks a rule, to check that a test detects it.
     #[must_use]
     pub fn breaking(rule: Rule, clock: ManualClock) -> Self {
-        Self { shared: Arc::new(Self::shared(Arc::new(clock), None, Some(rule))) }
+        Self { shared: Arc::new(Self::shared(Arc::new(clock), TokenBase::ONE, None, Some(rule))) }
     }
 
-    fn shared(clock: Arc<dyn Clock>, job: Option<JobId>, flaw: Option<Rule>) -> Shared<K> {
-        let rows =
-            Mutex::new(Rows { rows: HashMap::default(), last_token: 0, watchers: Vec::new() });
+    fn shared(
+        clock: Arc<dyn Clock>,
+        base: TokenBase,
+        job: Option<JobId>,
+        flaw: Option<Rule>,
+    ) -> Shared<K> {
+        let rows = Mutex::new(Rows {
+            rows: HashMap::default(),
+            tokens: TokenCounter::new(base),
+            watchers: Vec::new(),
+        });
         Shared { clock, rows, job, flaw }
     }
 

@@ -50,6 +50,21 @@ fn retries_are_spread_out_although_the_tokens_are_equal() {
 }
 
 #[test]
+fn the_jitter_repeats_on_a_manual_clock_although_the_tokens_differ() {
+    let delayed_per_second = || {
+        let (queue, mut executor) = (Queue::with(100), Executor::new(0));
+        let runner = queue.jobs.runner("ann", TERM).backoff(100 * SECOND..=900 * SECOND);
+        let _running = runner.spawn_tasks(executor.spawner(), fail).unwrap();
+        executor.settle();
+        Vec::from_iter((0..150).map(|_| {
+            queue.world.jump(SECOND);
+            queue.jobs.stats().delayed
+        }))
+    };
+    assert_eq!(delayed_per_second(), delayed_per_second());
+}
+
+#[test]
 fn an_idle_runner_stops_when_its_leases_are_closed() {
     let by_leases: fn(&World) = |world| drop(world.leases.close());
     for close in [by_leases, |world| world.table.close()] {

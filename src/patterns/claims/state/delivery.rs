@@ -5,7 +5,6 @@ use core::task::{Poll, Waker};
 use core::time::Duration;
 
 use super::{NoItem, State, ticks_ceil};
-use crate::id::Token;
 use crate::key::Key;
 use crate::leases::{Holder, Watch};
 use crate::patterns::claims::claimed::{Asker, Claimed};
@@ -100,7 +99,7 @@ impl<K: Key, T> State<K, T> {
         number: u64,
         holder: Option<&Holder<K>>,
     ) -> Reserved<K, T> {
-        let token = Token::new(self.number()).expect("not 0");
+        let token = self.tokens.draw();
         let entry = &mut self.entries[id];
         let holder = holder.filter(|_| entry.item.options.term.is_none());
         let lease = holder.and_then(|it| it.claim_now(&mut entry.lease_key, token, self.read));
