@@ -14,11 +14,13 @@ use super::values::Values;
 use crate::clock::QuantaClock;
 use crate::key::Key;
 use crate::sync::std_arc::Arc;
-use crate::table::LeaseTable;
+use crate::table::builder::default_shards;
 use crate::table::engine::sessions::room::Room;
+use crate::table::{Builder, LeaseTable};
+use crate::threads::processors::processors;
 
 /// How long a small table remembers that a key's session has expired, unless it needs the room.
-const RETENTION: Duration = Duration::from_secs(24 * 3600);
+const SMALL_RETENTION: Duration = Duration::from_secs(24 * 3600);
 /// The same for a table that has grown beyond a few thousand keys. The sweeper drops them after twice this time.
 const LARGE_RETENTION: Duration = Duration::from_secs(3 * 60);
 /// Longer TTLs get a far deadline. Every clock of a `Sessions` allows this term.
@@ -172,46 +174,43 @@ impl<K: Key, V: Send + 'static> SessionsBuilder<K, V> {
     /// If the clock panics.
     #[must_use]
     pub fn build(self) -> Sessions<K, V> {
-        #[cfg(feature = "tokio")]
-        let mut runtime = None;
-        let (clock, nap, is_by_hand) = match self.time {
-            Time::Default => {
-                (SessionClock::Quanta(QuantaClock::new()), None, self.is_swept_by_hand)
-            }
-            Time::Steady(read) => (SessionClock::custom(read), None, self.is_swept_by_hand),
-            Time::Custom(read) => (SessionClock::custom(read), Some(POLL), self.is_swept_by_hand),
+        let shards = if cfg!(leasehold_loom) { 1 } else { default_shards(processors()) };
+        let issuer = Issuer::mint();
+        let outbox = Outbox::new(Values::new(shards.min(LISTS_MAX)), issuer);
+        let room = Arc::new(Room::new(self.max_capacity));
+        let is_swept = !self.is_swept_by_hand;
+        let sink = Box::new(TableSink { outbox: outbox.clone(), room: room.clone(), is_swept });
+
+        let builder = LeaseTable::builder()
+            .shards(shards)
+            .max_term(NEAR_MAX)
+            .retention(LARGE_RETENTION)
+            .for_bound_leases(SMALL_RETENTION)
+            .histograms()
+            .huge_pages(self.huge_pages);
+        let builder = if is_swept { builder } else { builder.sweep_by_hand() };
+        let build = |builder: Builder<K, _, SessionClock>| {
+            builder.build_with_sink(sink).expect("the settings are valid").engine
+        };
+        let engine = match self.time {
+            Time::Default => build(builder.clock(SessionClock::Quanta(QuantaClock::new()))),
+            Time::Steady(read) => build(builder.clock(SessionClock::custom(read))),
+            Time::Custom(read) => build(builder.clock(SessionClock::custom(read)).nap(POLL)),
             #[cfg(feature = "tokio")]
-            Time::Tokio(clock) => {
-                runtime = Some(clock.clone());
-                // It brings its own sweeper, which sleeps on this very clock.
-                (SessionClock::custom(Box::new(move || clock.now())), Some(Duration::MAX), true)
+            Time::Tokio(runtime) => {
+                let reader = runtime.clone();
+                let clock = SessionClock::custom(Box::new(move || reader.now()));
+                // The table gets no sweeper: the runtime's clock brings one, which sleeps on that very clock.
+                let engine = build(builder.clock(clock).sweep_by_hand().nap(Duration::MAX));
+                if is_swept {
+                    runtime.attach(Arc::downgrade(&engine) as _, engine.time.alarm.clone());
+                } else {
+                    runtime.start_without_sweeps();
+                }
+                engine
             }
         };
-        let table = LeaseTable::builder().clock(clock).max_term(NEAR_MAX).histograms();
-        let table = table.huge_pages(self.huge_pages);
-        let table = if is_by_hand { table.sweep_by_hand() } else { table };
-        let table = if cfg!(leasehold_loom) { table.shards(1) } else { table };
-        let mut table =
-            table.for_bound_leases(RETENTION).build().expect("the settings are valid").engine;
-
-        let issuer = Issuer::mint();
-        let outbox = Outbox::new(Values::new(table.shards.len().min(LISTS_MAX)), issuer);
-        let room = Arc::new(Room::new(self.max_capacity));
-        let new = Arc::get_mut(&mut table).expect("the table is new");
-        let is_swept = !self.is_swept_by_hand;
-        let sink = TableSink { outbox: outbox.clone(), room: room.clone(), is_swept };
-        new.events.set_sink(Box::new(sink));
-        new.limits.retention = new.rate.ticks_floor(LARGE_RETENTION);
-        if let Some(nap) = nap {
-            new.time.nap_ticks = new.rate.ticks_floor(nap);
-        }
-        #[cfg(feature = "tokio")]
-        match runtime {
-            Some(clock) if self.is_swept_by_hand => clock.start_without_sweeps(),
-            Some(clock) => clock.attach(Arc::downgrade(&table) as _, table.time.alarm.clone()),
-            None => {}
-        }
-        Sessions(Arc::new(Shared::new(Table { engine: table, room }, outbox, issuer)))
+        Sessions(Arc::new(Shared::new(Table { engine, room }, outbox, issuer)))
     }
 }
 

@@ -57,10 +57,10 @@ fn build(
 ) -> (LeaseTable<u64, DefaultHashBuilder, ManualClock>, impl Fn() -> usize) {
     // The first table of a thread also allocates what the thread keeps.
     for _ in 0..2 {
-        drop(builder.clone().build_for(processors).unwrap());
+        drop(builder.clone().build_for(processors, |hub| hub).unwrap());
     }
     let before = ALLOCATED.get();
-    let table = builder.clone().build_for(processors).unwrap();
+    let table = builder.clone().build_for(processors, |hub| hub).unwrap();
     (table, move || ALLOCATED.get().wrapping_sub(before))
 }
 

@@ -48,9 +48,9 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static> Builder<K, S> {
         // Created here, so that a runtime without timers panics in the caller and not in the task.
         let timer = sleep(Duration::ZERO);
         // "By hand" makes the sweeps run the background renewals, too.
-        let mut table = self.clock(TokioClock::current()).sweep_by_hand().build()?;
+        let builder = self.clock(TokioClock::current()).sweep_by_hand();
         // The task sleeps on the table's own clock, so it need not poll for jumps of it.
-        Arc::get_mut(&mut table.engine).expect("the table is new").time.nap_ticks = u64::MAX;
+        let table = builder.nap(Duration::MAX).build()?;
         let alarm = table.engine.time.alarm.clone();
         ::tokio::spawn(sweep(Arc::downgrade(&table.engine) as _, alarm, timer));
         Ok(table)

@@ -197,7 +197,7 @@ impl<K> Hub<K> {
     }
 
     /// Passes every expiry to `sink`, without a queue that could lose it. The table is new, and gets no subscription.
-    pub(crate) fn set_sink(&mut self, sink: Box<dyn Sink<K>>) {
+    pub(crate) fn with_sink(mut self, sink: Box<dyn Sink<K>>) -> Self {
         fn emit<K>(hub: &Hub<K>, ended: EndEvent<K>, _: u64, pinned: &Pinned) {
             hub.sink().expect("it is set with this function").stage(ended);
             hub.publish_staged(pinned);
@@ -208,6 +208,7 @@ impl<K> Hub<K> {
         self.sink = Some(sink);
         // Inserters end the overdue leases of such a table themselves.
         self.backpressure = None;
+        self
     }
 
     pub(crate) fn sink(&self) -> Option<&dyn Sink<K>> {
