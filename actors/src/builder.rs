@@ -1,6 +1,6 @@
 //! Configures and creates a set.
 
-use std::fmt;
+use std::fmt::{self, Display};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +24,8 @@ pub struct Builder<A: Actor> {
 }
 
 impl<A: Actor> Actors<A> {
-    /// Returns a builder. `name` appears in logs and metrics. `term` is the time limit of each step: the TTL of the leases.
+    /// Returns a builder. `name` appears in logs, metrics and [stored keys](Builder::distributed).
+    /// `term` is the time limit of each step: the TTL of the leases.
     ///
     /// If the leases do not grant such a term, as with `Duration::MAX`, each start fails.
     pub fn builder(name: impl Into<Arc<str>>, term: Duration) -> Builder<A> {
@@ -90,15 +91,30 @@ impl<A: Actor> Builder<A> {
     /// Shares the keys with other processes, so that each key runs in one at a time.
     ///
     /// A call for a key that runs here fails in the others with [`Elsewhere`](crate::CallError::Elsewhere) and this
-    /// `address`, so that they can forward it. Each process needs an address of its own, and each actor type a namespace
-    /// of its own in the backend.
+    /// `address`, so that they can forward it. Each process needs an address of its own.
+    ///
+    /// `leases` is a connection to a remote backend, which several sets can share. A key is stored as `scope/NAME/KEY`, with
+    /// the name of the set (see [`Leases::scope`]). So give a set the same name in all processes, and each type its own.
     ///
     /// - [`send`](Actors::send) reaches only an instance that runs here. Otherwise it returns the message with
     ///   [`NotLocal`](crate::CallError::NotLocal).
     /// - `stop`, `contains`, `keys` and `call_if_running` see only this process.
     /// - A remote key needs a local slot while the backend is asked, so at [`max_actors`](Self::max_actors) it evicts.
     /// - Idle instances send a heartbeat once per term. If the executor blocks for a few terms, the process loses its keys.
-    pub fn distributed(mut self, leases: Leases<A::Key>, address: impl Into<Arc<str>>) -> Self {
+    ///
+    /// # Panics
+    ///
+    /// Panics if the leases are in-process ones, and if the name of the set is empty, too long or has control characters.
+    #[track_caller]
+    pub fn distributed(mut self, leases: Leases, address: impl Into<Arc<str>>) -> Self
+    where
+        A::Key: Display,
+    {
+        let name = &self.settings.name;
+        let leases = match leases.scope(name) {
+            Ok(scope) => scope,
+            Err(error) => panic!("the actors {name:?} cannot be distributed: {error}"),
+        };
         self.address = Some(address.into());
         self.settings.heartbeat = Some(self.settings.term.min(LONGEST));
         self.leases(leases)

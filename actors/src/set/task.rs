@@ -67,7 +67,6 @@ impl<A: Actor> Task<A> {
             let Ok(abort) = own_handle.await else { return };
             let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
             if !task.claim(TaskHandle { abort, waker }) {
-                task.epoch = None;
                 return;
             }
             let end = match AssertUnwindSafe(task.serve()).catch_unwind().await {
@@ -85,6 +84,7 @@ impl<A: Actor> Task<A> {
     fn claim(&mut self, handle: TaskHandle) -> bool {
         let mut state = self.mailbox.state.lock();
         if self.epoch != Some(state.epoch) || !state.activation.is_claimable() {
+            self.epoch = None;
             return false;
         }
         self.epoch = Some(state.advance_epoch());
