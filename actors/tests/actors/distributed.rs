@@ -3,7 +3,7 @@
 use leasehold::grantor::Timing;
 use leasehold::testing::cluster::{Cluster, Process};
 use leasehold::testing::faults::Trouble;
-use leasehold_actors::{Actors, CallError, Cause, FailureKind, Step};
+use leasehold_actors::{Actors, CallError, Cause, DropReason, FailureKind, Leases, Step};
 use tokio::time::{Duration, Instant, sleep};
 
 use crate::harness::{Act, Name, Probe, TERM, assert_matches, build, ms, on_cluster, paused, secs};
@@ -11,21 +11,22 @@ use crate::harness::{Act, Name, Probe, TERM, assert_matches, build, ms, on_clust
 const PROMISE: Duration = secs(10);
 
 struct Pair {
-    cluster: Cluster<Name>,
-    processes: [Process<Name>; 2],
+    cluster: Cluster<String>,
+    processes: [Process<String>; 2],
     here: Actors<Probe>,
     there: Actors<Probe>,
+}
+
+fn set(name: &str, process: &Process<String>, address: &str) -> Actors<Probe> {
+    build(Actors::builder(name, TERM).distributed(process.leases().clone(), address))
 }
 
 /// Returns two sets. `a` runs `here`, and has handled one message.
 async fn pair() -> Pair {
     let cluster = Cluster::new(Timing::new(PROMISE).unwrap(), 7);
     let processes = [cluster.process(), cluster.process()];
-    let set = |process: &Process<Name>, address| {
-        build(Actors::builder("probes", TERM).distributed(process.leases().clone(), address))
-    };
-    let here = set(&processes[0], "here:80");
-    let there = set(&processes[1], "there:80");
+    let here = set("probes", &processes[0], "here:80");
+    let there = set("probes", &processes[1], "there:80");
     on_cluster(&cluster, here.call("a", Act::Nothing)).await.unwrap();
     Pair { cluster, processes, here, there }
 }
@@ -41,10 +42,8 @@ fn a_call_in_the_other_process_gets_the_address_and_its_message_back() {
             assert!(!error.may_have_taken_effect());
             assert_matches!(here.call("a", call.into_message().unwrap()).await, Ok(2));
 
-            there.send("a", Act::Nothing).unwrap();
-            sleep(TERM).await;
             let stats = there.stats();
-            assert_eq!((stats.starts, stats.failures, stats.running, stats.lost_messages), (0, 0, 0, 1));
+            assert_eq!((stats.starts, stats.failures, stats.running), (0, 0, 0));
         })
         .await;
     });
@@ -114,4 +113,88 @@ fn a_process_with_a_blocked_executor_loses_its_idle_keys() {
         assert_eq!(failure.step, Step::Waiting);
         assert_matches!(&failure.kind, FailureKind::Lost(Cause::Expired));
     });
+}
+
+#[test]
+fn a_one_way_message_is_accepted_only_where_its_actor_runs() {
+    paused(async {
+        let Pair { cluster, processes: _processes, here, there } = pair().await;
+        on_cluster(&cluster, async {
+            for key in ["a", "not running"] {
+                let rejected = there.send(key, Act::Note(1)).unwrap_err();
+                assert_matches!(&rejected.error, CallError::NotLocal);
+                assert!(rejected.to_string().contains("use `call`"), "{rejected}");
+                assert_matches!(rejected.into_message(), Act::Note(1));
+            }
+            // This process does not know yet who has the key.
+            let call = there.call("a", Act::Nothing);
+            assert_matches!(there.send("a", Act::Nothing).unwrap_err().error, CallError::NotLocal);
+            call.await.unwrap_err();
+
+            here.send("a", Act::Note(2)).unwrap();
+            here.send("A", Act::Note(3)).unwrap();
+            let stopped = here.stop("a");
+            assert_matches!(here.send("a", Act::Nothing).unwrap_err().error, CallError::NotLocal);
+            stopped.await.unwrap();
+
+            assert_eq!(here.shared().notes("a"), [2, 3]);
+            assert_eq!((there.stats().starts, there.stats().lost_messages), (0, 0));
+        })
+        .await;
+    });
+}
+
+#[test]
+fn a_successor_learns_soon_that_a_peer_has_its_key_and_reports_what_it_drops() {
+    paused(async {
+        let Pair { cluster, processes, here, .. } = pair().await;
+        on_cluster(&cluster, async {
+            // The peer queues for the key, so it gets that before the successor.
+            let peer = processes[1].leases().scope::<Name>("probes").unwrap();
+            let _peer = tokio::spawn(peer.holder("there:80", 60 * TERM).acquire(Name::of("a")));
+            here.call("a", Act::SetTimer(secs(60))).await.unwrap();
+            sleep(TERM).await;
+
+            let hung = here.call("a", Act::Hang);
+            let unread = here.call("a", Act::Nothing);
+            here.send("a", Act::Nothing).unwrap();
+            hung.await.unwrap_err();
+            let origin = Instant::now();
+            assert_matches!(unread.await, Err(CallError::Elsewhere { address, .. }) if &*address == "there:80");
+            assert!(origin.elapsed() < TERM / 2, "{:?}", origin.elapsed());
+
+            assert_eq!(here.shared().dropped_messages("a"), [(1, DropReason::Elsewhere)]);
+            assert_eq!(here.shared().dropped_timers("a"), [DropReason::Elsewhere]);
+            assert!(!here.contains("a"));
+        })
+        .await;
+    });
+}
+
+#[test]
+fn sets_of_different_names_share_a_connection_and_no_key() {
+    paused(async {
+        let Pair { cluster, processes, here, there } = pair().await;
+        on_cluster(&cluster, async {
+            let sets = [("orders", "a"), ("x", "y/z"), ("x/y", "z")]
+                .map(|(name, key)| (set(name, &processes[0], "here:80"), key));
+            for (set, key) in &sets {
+                assert_matches!(set.call(*key, Act::Nothing).await, Ok(1));
+            }
+
+            here.shutdown(secs(10)).await.unwrap();
+            for (set, key) in &sets {
+                assert_matches!(set.call(*key, Act::Nothing).await, Ok(2));
+                assert_matches!(set.call("new", Act::Nothing).await, Ok(1));
+            }
+            assert_matches!(there.call("a", Act::Nothing).await, Ok(1));
+        })
+        .await;
+    });
+}
+
+#[test]
+#[should_panic = "cannot be distributed"]
+fn in_process_leases_cannot_be_distributed() {
+    _ = Actors::<Probe>::builder("probes", TERM).distributed(Leases::default(), "here:80");
 }

@@ -1,4 +1,4 @@
-//! `max_actors`: who is evicted, and who gets a place.
+//! `max_actors`: who is evicted, and who gets a slot.
 
 use std::pin::Pin;
 use std::sync::{Arc, Barrier, Mutex};
@@ -35,7 +35,7 @@ fn twenty_times_the_limit_of_keys_pass_through_and_save() {
 }
 
 #[test]
-fn the_least_recently_used_actor_without_a_timer_is_evicted_first() {
+fn the_least_recently_used_actor_without_a_timer_is_evicted() {
     paused(async {
         let actors = build(builder().max_actors(3));
         actors.call("timed", Act::SetTimer(secs(60))).await.unwrap();
@@ -44,12 +44,50 @@ fn the_least_recently_used_actor_without_a_timer_is_evicted_first() {
             actors.call(key, Act::Nothing).await.unwrap();
         }
 
-        for (new, victim) in [("x", "unused"), ("y", "used"), ("z", "timed")] {
+        for (new, victim) in [("x", "unused"), ("y", "used")] {
             assert!(actors.contains(victim));
             actors.send(new, Act::Wait(secs(10))).unwrap();
             sleep(ms(10)).await;
             assert_eq!(actors.shared().events(victim), [Event::Start, Event::Stop(Evicted)]);
         }
+        assert_matches!(actors.call("z", Act::Nothing).await, Err(CallError::TooManyActors));
+    });
+}
+
+#[test]
+fn every_timer_fires_while_visitors_pass_through() {
+    paused(async {
+        let actors = build(builder().max_actors(200));
+        let timed = Vec::from_iter((0..100).map(|number| format!("timed {number}")));
+        for key in &timed {
+            actors.call(key.as_str(), Act::SetTimer(secs(60))).await.unwrap();
+        }
+        for number in 0..4_000 {
+            actors.call(number.to_string().as_str(), Act::Nothing).await.unwrap();
+        }
+        sleep(secs(61)).await;
+        for key in &timed {
+            assert_eq!(actors.shared().events(key), [Event::Start, Event::Timer]);
+        }
+    });
+}
+
+#[test]
+fn victims_that_all_call_one_key_do_not_wait_for_each_other() {
+    paused(async {
+        let actors = build(builder().max_actors(3));
+        let victims = ["a", "b", "c"];
+        for key in victims {
+            actors.shared().script(key, Step::Stop, Act::Attempt(Box::new(Act::Call("total"))));
+            actors.call(key, Act::Nothing).await.unwrap();
+            sleep(ms(1)).await;
+        }
+
+        // `new` evicts `a`, whose call evicts `b`, whose call would wait for itself.
+        assert_matches!(actors.call("new", Act::Nothing).max_wait(TERM).await, Ok(1));
+        assert_eq!(victims.map(|key| actors.shared().saved(key)), [1, 1, 0]);
+        let stats = actors.stats();
+        assert_eq!((stats.failures, stats.rejections, stats.running), (0, 1, 3));
     });
 }
 

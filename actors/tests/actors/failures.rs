@@ -4,10 +4,13 @@ use std::cell::RefCell;
 use std::io;
 use std::sync::Once;
 
-use leasehold_actors::{Actors, CallError, Cause, FailureKind, Step};
+use leasehold_actors::{Actors, CallError, Cause, Context, FailureKind, Step};
 use tokio::runtime;
 use tokio::time::{Duration, Instant, sleep};
-use tracing::info_span;
+use tracing::span::Id;
+use tracing::{Subscriber, info_span};
+use tracing_subscriber::layer::{self, Layer, SubscriberExt};
+use tracing_subscriber::registry::LookupSpan;
 
 use crate::harness::{
     Act, Event, Probe, TERM, World, assert_matches, build, builder, ms, paused, probes,
@@ -47,7 +50,9 @@ fn a_failure_is_reported_once_with_its_key_step_and_kind() {
                 let actors = probes();
                 actors.shared().script("a", step, fault.clone());
                 let first = if step == Step::Message { fault } else { Act::SetTimer(ms(1)) };
-                actors.send("a", first).unwrap();
+                _ = actors.call("a", first).await;
+                // The successor of a failed timer ends it.
+                actors.shared().script("a", Step::Start, Act::run(Context::cancel_timer));
                 sleep(200 * TERM).await;
 
                 let failures = actors.shared().failures();
@@ -55,7 +60,8 @@ fn a_failure_is_reported_once_with_its_key_step_and_kind() {
                 assert_eq!((failure.key.as_str(), failure.step), ("a", step));
                 assert!(failure.kind.to_string().contains(text), "{failure}");
                 let stats = actors.stats();
-                assert_eq!((stats.starts, stats.failures, stats.running), (1, 1, 0));
+                let starts = if step == Step::Timer { 2 } else { 1 };
+                assert_eq!((stats.starts, stats.failures, stats.running), (starts, 1, 0));
             }
         }
     });
@@ -66,8 +72,8 @@ fn a_database_that_is_down_shows_in_errors_reports_and_metrics() {
     paused(async {
         let actors = probes();
         actors.shared().script("a", Step::Start, Act::Fail);
-        actors.send("a", Act::Note(1)).unwrap();
-        for mut call in [2, 3].map(|number| actors.call("a", Act::Note(number))) {
+        for number in [1, 2] {
+            let mut call = actors.call("a", Act::Note(number));
             let error = (&mut call).await.unwrap_err();
             assert_matches!(&error, CallError::StartFailed(FailureKind::Error(_)));
             assert!(!error.may_have_taken_effect());
@@ -77,11 +83,8 @@ fn a_database_that_is_down_shows_in_errors_reports_and_metrics() {
         // The start is not repeated until another message arrives.
         sleep(10 * TERM).await;
         let stats = actors.stats();
-        assert_eq!(
-            (stats.starts, stats.failures, stats.lost_messages, stats.running),
-            (1, 1, 1, 0)
-        );
-        assert_eq!(actors.shared().failures().len(), 1);
+        assert_eq!((stats.starts, stats.failures, stats.running), (2, 2, 0));
+        assert_eq!(actors.shared().failures().len(), 2);
         actors.shared().script("a", Step::Start, Act::Nothing);
         assert_matches!(actors.call("a", Act::Nothing).await, Ok(1));
     });
@@ -135,6 +138,8 @@ fn build_panics_on_a_mailbox_capacity_of_zero() {
 
 thread_local! {
     static LOG: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+    /// The name of each span that follows from another, and the name of that.
+    static LINKS: RefCell<Vec<[&'static str; 2]>> = const { RefCell::new(Vec::new()) };
 }
 
 /// What `tracing` has logged on this thread.
@@ -148,7 +153,7 @@ impl Log {
         SUBSCRIBE.call_once(|| {
             let subscriber =
                 tracing_subscriber::fmt().with_ansi(false).with_writer(|| Self).finish();
-            tracing::subscriber::set_global_default(subscriber).unwrap();
+            tracing::subscriber::set_global_default(subscriber.with(Self)).unwrap();
         });
         builder().build(World::default())
     }
@@ -160,6 +165,13 @@ impl Log {
         let lines = Vec::from_iter(text.lines().filter(|line| line.contains("leasehold_actors")));
         assert_eq!(lines.len(), 1, "{text}");
         lines[0].to_owned()
+    }
+}
+
+impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Log {
+    fn on_follows_from(&self, span: &Id, cause: &Id, cx: layer::Context<'_, S>) {
+        let names = [span, cause].map(|id| cx.span(id).unwrap().name());
+        LINKS.with_borrow_mut(|links| links.push(names));
     }
 }
 
@@ -193,7 +205,7 @@ fn a_failure_is_logged_in_the_span_of_its_message() {
         for (fault, text) in faults() {
             let actors = Log::probes();
             info_span!("earlier").in_scope(|| actors.send("a", Act::Nothing)).unwrap();
-            info_span!("culprit").in_scope(|| actors.send("a", fault)).unwrap();
+            let _culprit = info_span!("culprit").in_scope(|| actors.call("a", fault));
             info_span!("later").in_scope(|| actors.call("a", Act::Nothing)).await.unwrap();
 
             let line = Log::take_line();
@@ -208,7 +220,7 @@ fn a_failed_start_is_logged_in_the_span_of_the_first_message() {
         for (fault, text) in faults() {
             let actors = Log::probes();
             actors.shared().script("a", Step::Start, fault);
-            info_span!("first").in_scope(|| actors.send("a", Act::Nothing)).unwrap();
+            let _first = info_span!("first").in_scope(|| actors.call("a", Act::Nothing));
             info_span!("later").in_scope(|| actors.call("a", Act::Nothing)).await.unwrap_err();
 
             let line = Log::take_line();
@@ -222,8 +234,8 @@ fn a_failed_timer_is_not_logged_in_the_span_of_an_earlier_message() {
     paused(async {
         let actors = Log::probes();
         actors.shared().script("a", Step::Timer, Act::Fail);
-        info_span!("earlier").in_scope(|| actors.send("a", Act::SetTimer(ms(1)))).unwrap();
-        sleep(TERM).await;
+        info_span!("earlier").in_scope(|| actors.call("a", Act::SetTimer(ms(1)))).await.unwrap();
+        sleep(ms(10)).await;
 
         let line = Log::take_line();
         assert!(!line.contains("earlier"), "{line}");
@@ -239,6 +251,47 @@ fn a_handler_runs_in_the_span_of_its_caller() {
 
         let line = Log::take_line();
         assert!(line.contains("INFO request: "), "{line}");
+    });
+}
+
+/// Returns a message that sends itself `left` more times from a span, as a handler with `#[instrument]` would, and then logs.
+fn batch(left: u32) -> Act {
+    Act::run(move |cx| {
+        let _entered = info_span!("batch").entered();
+        match left {
+            0 => tracing::info!(target: "leasehold_actors", "done"),
+            _ => cx.actors().send("a", batch(left - 1)).unwrap(),
+        }
+    })
+}
+
+#[test]
+fn a_chain_of_one_way_messages_links_its_spans_and_nests_none() {
+    paused(async {
+        let actors = Log::probes();
+        actors.send("a", batch(100)).unwrap();
+        sleep(TERM).await;
+
+        let line = Log::take_line();
+        assert!(line.contains("INFO send:batch: "), "{line}");
+        assert_eq!(LINKS.take(), [["send", "batch"]; 100]);
+    });
+}
+
+#[test]
+fn dropped_messages_are_logged_with_their_key_by_default() {
+    paused(async {
+        let actors = Log::probes();
+        actors.send("ann", Act::Sleep(ms(600))).unwrap();
+        actors.send("ann", Act::Nothing).unwrap();
+        actors.send("ann", Act::Nothing).unwrap();
+        actors.shutdown(TERM).await.unwrap_err();
+
+        let log = String::from_utf8(LOG.take()).unwrap();
+        let line = log.lines().next().unwrap();
+        for part in ["WARN", "ann", "2 one-way messages were dropped", "shut down"] {
+            assert!(line.contains(part), "{line}");
+        }
     });
 }
 

@@ -112,7 +112,8 @@ fn message_that_panics_on_drop() -> Act {
 #[test]
 fn a_panic_in_the_drop_of_a_message_leaves_no_caller_of_a_failed_start_waiting() {
     paused(async {
-        let actors = probes();
+        // The messages wait for no second start.
+        let actors = build(builder().idle_timeout(Duration::ZERO));
         actors.shared().script("a", Step::Start, Act::Fail);
         actors.send("a", message_that_panics_on_drop()).unwrap();
         actors.send("a", message_that_panics_on_drop()).unwrap();
@@ -129,7 +130,7 @@ fn a_panic_in_the_drop_of_a_message_leaves_no_caller_of_a_failed_start_waiting()
 fn a_panic_in_the_drop_of_a_message_does_not_end_a_shutdown() {
     paused(async {
         let actors = probes();
-        actors.send("a", Act::Wait(secs(6))).unwrap();
+        actors.send("a", Act::Attempt(Box::new(Act::Hang))).unwrap();
         actors.send("a", message_that_panics_on_drop()).unwrap();
         let call = actors.call("a", Act::Nothing);
 

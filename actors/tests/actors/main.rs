@@ -10,6 +10,7 @@ mod failures;
 mod harness;
 mod hostile;
 mod restarts;
+mod retries;
 mod shutdown;
 mod simulation;
 mod stalls;

@@ -3,7 +3,8 @@
 use std::sync::{Arc, Mutex, OnceLock};
 
 use leasehold_actors::StopReason::Shutdown;
-use leasehold_actors::{Actors, CallError, Cause, FailureKind, Leases, Step};
+use leasehold_actors::{Actors, CallError, Cause, DropReason, FailureKind, Leases, Step};
+use tokio::sync::Semaphore;
 use tokio::time::{Duration, Instant, sleep, timeout};
 
 use crate::harness::{
@@ -65,7 +66,8 @@ fn the_error_of_a_shutdown_names_each_key_that_did_not_stop() {
             actors.shared().script(key, Step::Stop, on_stop);
             actors.call(key, Act::Nothing).await.unwrap();
         }
-        let slow = actors.call("slow", Act::Wait(secs(600)));
+        let part = Act::Sleep(TERM / 2).then(Act::run(|cx| _ = cx.renew()));
+        let slow = actors.call("slow", Act::All(vec![part; 100]));
 
         let origin = Instant::now();
         let error = actors.shutdown(secs(10)).await.unwrap_err();
@@ -131,6 +133,7 @@ fn a_shutdown_fails_if_it_drops_one_way_messages() {
         let actors = with_a_backlog();
         let error = actors.shutdown(secs(2)).await.unwrap_err();
         assert_eq!((error.lost_messages, error.failures.len()), (6, 0));
+        assert_eq!(actors.shared().dropped_messages("a"), [(6, DropReason::Shutdown)]);
         assert_eq!(actors.shared().saved("a"), 4);
     });
 }
@@ -147,12 +150,56 @@ fn a_shutdown_fails_if_an_earlier_one_has_dropped_one_way_messages() {
 #[test]
 fn a_shutdown_ignores_what_was_lost_before_it() {
     paused(async {
-        let actors = probes();
+        let actors = build(builder().idle_timeout(Duration::ZERO));
         actors.shared().script("a", Step::Start, Act::Fail);
         actors.send("a", Act::Nothing).unwrap();
         sleep(ms(1)).await;
         assert_eq!(actors.stats().lost_messages, 1);
         actors.shutdown(secs(2)).await.unwrap();
+    });
+}
+
+#[test]
+fn thousands_of_actors_save_through_a_small_pool_within_the_grace() {
+    paused(async {
+        let actors = probes();
+        let pool = Arc::new(Semaphore::new(16));
+        let keys = Vec::from_iter((0..2_000).map(|number| number.to_string()));
+        for key in &keys {
+            // A wait must not cut the time back to a term.
+            let save = Act::Wait(ms(1)).then(Act::Borrow(pool.clone(), ms(100)));
+            actors.shared().script(key, Step::Stop, save);
+            actors.call(key.as_str(), Act::Nothing).await.unwrap();
+        }
+        actors.shutdown(secs(600)).await.unwrap();
+        assert!(keys.iter().all(|key| actors.shared().saved(key) == 1));
+    });
+}
+
+#[test]
+fn an_on_stop_that_is_under_way_gets_the_whole_grace_for_its_work_and_its_waits() {
+    paused(async {
+        let actors = probes();
+        actors.shared().script("a", Step::Stop, Act::Sleep(secs(4)).then(Act::Wait(secs(4))));
+        actors.call("a", Act::Stop).await.unwrap();
+        sleep(ms(100)).await;
+        actors.shutdown(secs(10)).await.unwrap();
+        assert_eq!(actors.shared().saved("a"), 1);
+    });
+}
+
+#[test]
+fn the_waits_of_a_step_time_out_at_half_of_the_grace() {
+    paused(async {
+        let actors = probes();
+        let wait = Act::Attempt(Box::new(Act::Hang));
+        let call = actors.call("a", wait.clone().then(wait));
+
+        let origin = Instant::now();
+        actors.shutdown(secs(10)).await.unwrap();
+        assert!((secs(5)..ms(5_010)).contains(&origin.elapsed()), "{:?}", origin.elapsed());
+        assert_matches!(call.await, Ok(1));
+        assert_eq!(actors.shared().saved("a"), 1);
     });
 }
 

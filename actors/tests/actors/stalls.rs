@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use leasehold_actors::{Actors, CallError, Cause, FailureKind};
 
-use crate::harness::{Act, Gate, LeaseClock, Probe, Threads, World, assert_matches, build, ms};
+use crate::harness::{
+    Act, Gate, LeaseClock, Probe, Threads, World, assert_matches, build, ms, paused,
+};
 
 const TERM: Duration = ms(10);
 
@@ -186,14 +188,14 @@ fn the_supervisor_goes_on_when_it_has_yielded_and_its_worker_blocks() {
     let (begun, mut received) = tokio::sync::mpsc::unbounded_channel();
     let hang = Act::run(move |_| begun.send(()).unwrap()).then(Act::Hang);
     let calls =
-        Vec::from_iter((0..500).map(|key| actors.call(key.to_string().as_str(), hang.clone())));
+        Vec::from_iter((0..5_000).map(|key| actors.call(key.to_string().as_str(), hang.clone())));
     for _ in &calls {
         threads.wait(received.recv());
     }
 
     let spare = threads.occupy_a_worker();
     let busy = threads.occupy_a_worker();
-    // An expiry would also make the supervisor relieve mailboxes, for which it wakes itself.
+    // An expiry would also make the supervisor reschedule mailboxes, for which it wakes itself.
     let _revoked = clock.leases.revoke_all(Duration::ZERO);
     clock.pass(TERM / 2);
     busy.open();
@@ -245,4 +247,60 @@ fn takeovers_do_not_starve_an_actor_behind_a_backlog_of_over_a_term() {
         }
         assert_matches!(actors.call("a", Act::Nothing).await, Ok(17));
     });
+}
+
+#[test]
+fn an_actor_with_a_backlog_of_slow_messages_yields_to_others() {
+    let threads = Threads::new(1);
+    threads.wait(async {
+        let actors = build(Actors::builder("probes", TERM).leases(LeaseClock::new().leases));
+        for number in 0..100 {
+            let compute = Act::run(|_| thread::sleep(ms(1)));
+            actors.send("busy", compute.then(Act::Note(number))).unwrap();
+        }
+        let check = Act::run(|cx| {
+            let ahead = cx.shared().notes("busy").len();
+            assert!(ahead <= 2, "it has waited for {ahead} messages");
+        });
+        actors.call("healthy", check).await.unwrap();
+    });
+}
+
+#[test]
+fn a_hang_ends_on_time_while_thousands_of_actors_start_and_stop() {
+    paused(async {
+        let clock = LeaseClock::new();
+        let actors = build(Actors::builder("probes", TERM).leases(clock.leases.clone()));
+        let hung = actors.call("hung", Act::Hang);
+        for client in 0..1_000 {
+            let actors = actors.clone();
+            tokio::spawn(async move {
+                for round in 0..20 {
+                    _ = actors.call(format!("{client} {round}").as_str(), Act::Stop).await;
+                }
+            });
+        }
+        while actors.stats().starts < 5_000 {
+            requeue().await;
+        }
+
+        clock.pass(3 * TERM);
+        assert_matches!(hung.await, Err(CallError::Failed(FailureKind::Lost(Cause::Expired))));
+        assert!(actors.stats().starts < 8_000, "{:?}", actors.stats());
+    });
+}
+
+#[test]
+fn timers_keep_firing_while_the_worker_that_has_polled_them_blocks() {
+    let threads = Threads::new(4);
+    let (actors, _clock) = set_on(&threads);
+    let sleep = |key: u32| actors.call(key.to_string().as_str(), Act::Sleep(ms(200)));
+    let healthy = Vec::from_iter((0..10).map(sleep));
+    let gate = Gate::default();
+    actors.send("blocker", Act::Sleep(ms(50)).then(Act::Block(gate.clone()))).unwrap();
+
+    for call in healthy {
+        assert_matches!(threads.wait(call), Ok(1));
+    }
+    gate.open();
 }

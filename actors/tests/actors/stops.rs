@@ -57,6 +57,20 @@ fn a_stop_keeps_its_place_among_the_messages() {
     });
 }
 
+#[test]
+fn a_stop_during_a_start_whose_caller_has_left_comes_before_later_messages() {
+    paused(async {
+        let actors = probes();
+        actors.shared().script("a", Step::Start, Act::Sleep(ms(100)));
+        let first = actors.call("a", Act::Nothing).max_wait(ms(10));
+        assert_matches!(first.await, Err(CallError::NotBegun));
+        let _stopped = actors.stop("a");
+
+        actors.call("a", Act::Note(1)).await.unwrap();
+        assert_eq!(actors.shared().events("a"), [Start, Stop(Requested), Start, Note(1)]);
+    });
+}
+
 /// Returns a set in which `a` has handled one message, and is in a slow `on_stop`.
 async fn with_a_stopping_actor() -> Actors<Probe> {
     let actors = probes();

@@ -7,7 +7,8 @@ use leasehold_actors::{CallError, Cause, Context, FailureKind, Fatal, Handler, S
 use tokio::time::{Duration, Instant, sleep};
 
 use crate::harness::{
-    Act, Event, Probe, TERM, assert_matches, build, builder, ms, paused, probes, secs,
+    Act, Event, LeaseClock, Probe, TERM, assert_matches, build, builder, ms, paused, paused_for,
+    probes, secs,
 };
 
 #[test]
@@ -78,6 +79,17 @@ fn the_idle_timeout_counts_from_the_last_message() {
 }
 
 #[test]
+fn the_idle_timeout_counts_from_the_end_of_a_long_message() {
+    paused(async {
+        let actors = probes();
+        let origin = Instant::now();
+        actors.call("a", Act::Wait(secs(150))).await.unwrap();
+        sleep(secs(200)).await;
+        assert_eq!(actors.shared().times("a", Event::Stop(Idle), origin), [secs(270)]);
+    });
+}
+
+#[test]
 fn a_timer_suspends_the_idle_timeout() {
     paused(async {
         let actors = build(builder().idle_timeout(secs(10)));
@@ -99,6 +111,28 @@ fn the_longest_durations_do_not_overflow() {
         sleep(secs(1_000)).await;
         assert_eq!(actors.stats().running, 2);
         actors.shutdown(Duration::MAX).await.unwrap();
+    });
+}
+
+#[test]
+fn distant_deadlines_are_kept_and_delay_no_other_timer() {
+    const DAY: Duration = secs(86_400);
+    // tokio's own limit is two years.
+    paused_for(700 * DAY, async {
+        let actors = build(builder().leases(LeaseClock::new().leases).idle_timeout(Duration::MAX));
+        let origin = Instant::now();
+        actors.call("idle", Act::Nothing).await.unwrap();
+        actors.call("timed", Act::SetTimer(500 * DAY)).await.unwrap();
+        actors.send("hung", Act::Hang).unwrap();
+        let unread = tokio::spawn(actors.call("hung", Act::Nothing).max_wait(Duration::MAX));
+
+        for day in 1..=690 {
+            sleep(DAY).await;
+            assert_eq!(origin.elapsed(), day * DAY);
+        }
+        assert_eq!(actors.shared().times("timed", Event::Timer, origin), [500 * DAY]);
+        assert_eq!(actors.shared().events("idle"), [Event::Start]);
+        assert!(unread.is_finished(), "its limit is cut to a year");
     });
 }
 

@@ -2,6 +2,7 @@
 
 use std::borrow::Borrow;
 use std::cell::Cell;
+use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::panic::resume_unwind;
 
@@ -46,6 +47,12 @@ impl Name {
 impl From<String> for Name {
     fn from(text: String) -> Self {
         Self::of(&text)
+    }
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
     }
 }
 

@@ -8,7 +8,7 @@ mod seeds;
 pub(crate) use key::Name;
 pub(crate) use probe::{Act, Event, Probe, World, build, builder, probes};
 pub(crate) use runtimes::{
-    Gate, LeaseClock, PATIENCE, Threads, ms, on_cluster, paused, poll_once, secs,
+    Gate, LeaseClock, PATIENCE, Threads, ms, on_cluster, paused, paused_for, poll_once, secs,
 };
 pub(crate) use seeds::{for_seeds, is_full, repeats};
 

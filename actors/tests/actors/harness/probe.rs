@@ -10,8 +10,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use leasehold_actors::{
-    Actor, Actors, Builder, Context, Failure, Fatal, Handler, Leases, Step, StopReason,
+    Actor, Actors, Builder, Context, DropReason, Failure, FailureKind, Fatal, Handler, Leases,
+    Step, StopReason,
 };
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use super::{Gate, Name, TERM, poll_once};
@@ -34,6 +36,8 @@ pub(crate) enum Act {
     LeakWait(Duration),
     /// Calls this key, and awaits its reply in `Context::wait`.
     Call(&'static str),
+    /// Does this in `Context::wait`, whose limit is 30 terms, and ignores the result.
+    Attempt(Box<Act>),
     /// Blocks the thread.
     Block(Gate),
     Fail,
@@ -42,6 +46,8 @@ pub(crate) enum Act {
     /// Calls `Context::stop`.
     Stop,
     SetTimer(Duration),
+    /// Waits for a permit outside `Context::wait`, and holds it for this long.
+    Borrow(Arc<Semaphore>, Duration),
     Run(Code),
     All(Vec<Act>),
 }
@@ -80,6 +86,7 @@ impl Act {
             Self::Call(key) => {
                 _ = cx.wait(30 * TERM, cx.actors().call(key, Self::Nothing)).await??;
             }
+            Self::Attempt(act) => _ = cx.wait(30 * TERM, act.boxed(cx)).await,
             Self::Block(gate) => gate.block(),
             Self::Fail => return Err("the database is down".into()),
             // Unlike `panic!`, this prints nothing.
@@ -87,6 +94,10 @@ impl Act {
             Self::Hang => pending().await,
             Self::Stop => cx.stop(),
             Self::SetTimer(delay) => cx.set_timer(delay),
+            Self::Borrow(pool, time) => {
+                let _permit = pool.acquire().await?;
+                sleep(time).await;
+            }
             Self::Run(code) => code.0(cx),
             Self::All(acts) => {
                 for act in acts {
@@ -179,6 +190,27 @@ impl World {
     /// Returns what `on_failure` has received.
     pub(crate) fn failures(&self) -> Vec<Failure<Name>> {
         self.0.lock().unwrap().failures.clone()
+    }
+
+    /// Returns the count and the reason of each report of one-way messages that the key has dropped.
+    pub(crate) fn dropped_messages(&self, key: &str) -> Vec<(u64, DropReason)> {
+        self.reports(key, |kind| match kind {
+            FailureKind::MessagesDropped { count, reason, .. } => Some((count, reason)),
+            _ => None,
+        })
+    }
+
+    /// Returns the reason of each report of a timer that the key has dropped.
+    pub(crate) fn dropped_timers(&self, key: &str) -> Vec<DropReason> {
+        self.reports(key, |kind| match kind {
+            FailureKind::TimerDropped { reason, .. } => Some(reason),
+            _ => None,
+        })
+    }
+
+    fn reports<T>(&self, key: &str, select: impl Fn(FailureKind) -> Option<T>) -> Vec<T> {
+        let own = self.failures().into_iter().filter(|failure| failure.key.as_str() == key);
+        own.filter_map(|failure| select(failure.kind)).collect()
     }
 }
 

@@ -30,10 +30,15 @@ pub(crate) const fn secs(count: u64) -> Duration {
 
 /// Runs a test on one thread and the paused clock.
 pub(crate) fn paused<T>(test: impl Future<Output = T>) -> T {
+    paused_for(secs(3_600), test)
+}
+
+/// Runs a test like [`paused`], which may take this long on that clock.
+pub(crate) fn paused_for<T>(limit: Duration, test: impl Future<Output = T>) -> T {
     let _watchdog = watchdog();
     let runtime = runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let test: Pin<&mut dyn Future<Output = T>> = pin!(test);
-    runtime.unwrap().block_on(async { timeout(secs(3_600), test).await.expect("the test hangs") })
+    runtime.unwrap().block_on(async { timeout(limit, test).await.expect("the test hangs") })
 }
 
 /// Aborts the process unless the result is dropped in time. No timer of tokio can end a deadlock of its own thread.
@@ -51,7 +56,7 @@ fn watchdog() -> mpsc::Sender<()> {
 }
 
 /// Awaits `test`, and keeps the cluster's clock in step with tokio's.
-pub(crate) async fn on_cluster<T>(cluster: &Cluster<Name>, test: impl Future<Output = T>) -> T {
+pub(crate) async fn on_cluster<T>(cluster: &Cluster<String>, test: impl Future<Output = T>) -> T {
     let keep_time = async {
         loop {
             sleep(ms(25)).await;

@@ -26,12 +26,13 @@ fn simulate(seed: u64) -> History {
     let settings = Settings::draw(&mut random, TERM, true);
     let history = paused(async {
         if settings.processes == 1 {
-            return workload::run(settings, random, &[Leases::on_tokio()]).await;
+            return workload::run(settings, random, &[Leases::on_tokio()], &[]).await;
         }
         let cluster = Cluster::new(Timing::new(secs(10)).unwrap(), seed);
         let processes = [cluster.process(), cluster.process()];
-        let leases = processes.each_ref().map(|process| process.leases().clone());
-        on_cluster(&cluster, workload::run(settings, random, &leases)).await
+        let connections = processes.each_ref().map(|process| process.leases().clone());
+        let leases = connections.each_ref().map(|it| it.scope("erratic").unwrap());
+        on_cluster(&cluster, workload::run(settings, random, &leases, &connections)).await
     });
     assert_valid(&settings, &history);
     history
@@ -57,14 +58,17 @@ fn the_guarantees_hold_on_real_threads() {
         let mut random = Rng::with_seed(seed);
         // The term is so short that a loaded machine expires healthy leases, which the oracle allows.
         let settings = Settings::draw(&mut random, ms(10), false);
-        let leases = if settings.processes == 1 {
-            vec![Leases::default()]
+        let connections: Vec<Leases> = if settings.processes == 1 {
+            vec![]
         } else {
             let (store, timing) = (Store::new(), Timing::new(secs(2)).unwrap());
             vec![Leases::on(store.connect(timing)), Leases::on(store.connect(timing))]
         };
+        let mut leases = Vec::from_iter(connections.iter().map(|it| it.scope("erratic").unwrap()));
+        leases.resize_with(settings.processes, Leases::default);
         let threads = Threads::new(3);
-        let history = threads.workers().block_on(workload::run(settings, random, &leases));
+        let history =
+            threads.workers().block_on(workload::run(settings, random, &leases, &connections));
         assert_valid(&settings, &history);
     });
 }

@@ -34,11 +34,18 @@ impl Settings {
 }
 
 /// Runs one set on each of the leases. Other tasks must neither begin nor end meanwhile.
-pub(super) async fn run(settings: Settings, random: Rng, leases: &[Leases<Name>]) -> History {
+pub(super) async fn run(
+    settings: Settings,
+    random: Rng,
+    leases: &[Leases<Name>],
+    connections: &[Leases],
+) -> History {
     let metrics = Handle::current().metrics();
     let other_tasks = metrics.num_alive_tasks();
     let run = Run::new(settings, random);
-    let sets = Vec::from_iter(leases.iter().enumerate().map(|(at, leases)| set(&run, at, leases)));
+    let sets = Vec::from_iter(
+        leases.iter().enumerate().map(|(at, leases)| set(&run, at, leases, connections)),
+    );
     let tasks_at_rest = metrics.num_alive_tasks();
 
     let mut tasks = JoinSet::new();
@@ -90,7 +97,12 @@ async fn eventually(run: &Run, holds: impl Fn() -> bool) {
     }
 }
 
-fn set(run: &Arc<Run>, process: usize, leases: &Leases<Name>) -> Actors<Erratic> {
+fn set(
+    run: &Arc<Run>,
+    process: usize,
+    leases: &Leases<Name>,
+    connections: &[Leases],
+) -> Actors<Erratic> {
     let Settings { term, max_actors, mailbox_capacity, idle_timeout, .. } = run.settings;
     let reported = run.clone();
     let report = move |failure: &Failure<Name>| {
@@ -104,7 +116,7 @@ fn set(run: &Arc<Run>, process: usize, leases: &Leases<Name>) -> Actors<Erratic>
         .on_failure(report);
     let builder = match run.settings.processes {
         1 => builder.leases(leases.clone()),
-        _ => builder.distributed(leases.clone(), address(process)),
+        _ => builder.distributed(connections[process].clone(), address(process)),
     };
     builder.build(Shared { run: run.clone(), process, _census: run.shared.clone() })
 }

@@ -1,0 +1,257 @@
+//! What outlives a failure: a key's timer and its one-way messages. How they are retried, and when they are dropped.
+
+use leasehold_actors::DropReason::{KeptFailing, Shutdown};
+use leasehold_actors::{Actors, CallError, Context, Format, Step};
+use tokio::time::{Duration, Instant, sleep};
+
+use crate::harness::{
+    Act, Event, LeaseClock, Probe, TERM, assert_matches, build, builder, ms, paused, paused_for,
+    probes, secs,
+};
+
+const HOUR: Duration = secs(3_600);
+
+/// Returns a set whose leases need no timers, so that hours pass quickly.
+fn for_hours() -> Actors<Probe> {
+    build(builder().leases(LeaseClock::new().leases))
+}
+
+/// Asserts that attempts at these times begin quickly, and slow down to one per five or ten seconds.
+#[track_caller]
+fn assert_backs_off(times: &[Duration]) {
+    let delays = Vec::from_iter(times.windows(2).map(|pair| pair[1] - pair[0]));
+    assert!((ms(50)..=ms(101)).contains(&delays[0]), "{delays:?}");
+    assert!(delays.is_sorted(), "{delays:?}");
+    assert!((secs(5)..=ms(10_001)).contains(delays.last().unwrap()), "{delays:?}");
+}
+
+#[test]
+fn a_periodic_timer_outlives_a_failed_message() {
+    paused(async {
+        for fault in [Act::Fail, Act::Panic, Act::Hang] {
+            let actors = probes();
+            let origin = Instant::now();
+            actors.shared().script("a", Step::Timer, Act::SetTimer(secs(10)));
+            actors.call("a", Act::SetTimer(secs(10))).await.unwrap();
+            sleep(secs(25)).await;
+            actors.call("a", Act::run(Context::cancel_timer).then(fault)).await.unwrap_err();
+            sleep(secs(30)).await;
+
+            let ticks = actors.shared().times("a", Event::Timer, origin);
+            assert_eq!(ticks, [10, 20, 30, 40, 50].map(secs));
+            assert_eq!((actors.stats().starts, actors.stats().lost_timers), (2, 0));
+        }
+    });
+}
+
+#[test]
+fn a_failed_timer_runs_again_until_it_succeeds() {
+    paused(async {
+        let actors = probes();
+        let origin = Instant::now();
+        actors.shared().script("a", Step::Timer, Act::Fail);
+        actors.call("a", Act::SetTimer(secs(1))).await.unwrap();
+        sleep(secs(60)).await;
+        actors.shared().script("a", Step::Timer, Act::Note(1));
+        sleep(secs(200)).await;
+
+        assert_backs_off(&actors.shared().times("a", Event::Timer, origin));
+        assert_eq!(actors.shared().notes("a"), [1]);
+        assert_eq!((actors.stats().running, actors.stats().lost_timers), (0, 0));
+    });
+}
+
+#[test]
+fn messages_neither_wait_for_a_failing_timer_nor_hasten_it() {
+    paused(async {
+        let actors = probes();
+        let origin = Instant::now();
+        actors.shared().script("a", Step::Timer, Act::Fail);
+        actors.call("a", Act::SetTimer(secs(1))).await.unwrap();
+        for number in 0..600 {
+            actors.send("a", Act::Note(number)).unwrap();
+            sleep(ms(100)).await;
+            assert_eq!(actors.shared().notes("a").last(), Some(&number));
+        }
+        assert_backs_off(&actors.shared().times("a", Event::Timer, origin));
+    });
+}
+
+#[test]
+fn a_backlog_of_failing_messages_does_not_starve_the_timer() {
+    paused(async {
+        let actors = probes();
+        let origin = Instant::now();
+        actors.send("a", Act::SetTimer(ms(250))).unwrap();
+        for _ in 0..10 {
+            actors.send("a", Act::Sleep(ms(100)).then(Act::Fail)).unwrap();
+        }
+        sleep(secs(2)).await;
+        assert_eq!(actors.shared().times("a", Event::Timer, origin), [ms(300)]);
+    });
+}
+
+#[test]
+fn a_timer_is_dropped_and_reported_after_an_hour_of_failures() {
+    paused_for(3 * HOUR, async {
+        for step in [Step::Start, Step::Timer] {
+            let actors = for_hours();
+            actors.call("a", Act::SetTimer(secs(1))).await.unwrap();
+            actors.shared().script("a", step, Act::Fail);
+            actors.call("a", Act::Fail).await.unwrap_err();
+
+            sleep(HOUR).await;
+            assert!(actors.contains("a"));
+            sleep(secs(12)).await;
+            assert!(!actors.contains("a"));
+            assert_eq!(actors.shared().dropped_timers("a"), [KeptFailing]);
+            let text = actors.stats().to_text(Format::Prometheus, "probes");
+            assert!(text.contains("lost_timers_total{actors=\"probes\"} 1\n"), "{text}");
+        }
+    });
+}
+
+#[test]
+fn failures_that_are_hours_apart_do_not_drop_a_timer() {
+    paused_for(9 * HOUR, async {
+        let actors = for_hours();
+        let origin = Instant::now();
+        actors.call("a", Act::SetTimer(5 * HOUR)).await.unwrap();
+        for _ in 0..3 {
+            actors.shared().script("a", Step::Start, Act::Fail);
+            actors.call("a", Act::Fail).await.unwrap_err();
+            sleep(TERM).await;
+            actors.shared().script("a", Step::Start, Act::Nothing);
+            sleep(2 * HOUR).await;
+        }
+        assert_eq!(actors.shared().times("a", Event::Timer, origin), [5 * HOUR]);
+    });
+}
+
+/// Returns a set in which `a` has a timer, and waits for the backoff of a failed message.
+async fn in_a_backoff() -> Actors<Probe> {
+    let actors = probes();
+    actors.call("a", Act::SetTimer(secs(5))).await.unwrap();
+    actors.call("a", Act::Fail).await.unwrap_err();
+    assert!(actors.contains("a"));
+    actors
+}
+
+async fn assert_the_timer_has_ended(actors: &Actors<Probe>) {
+    sleep(secs(10)).await;
+    assert!(!actors.shared().events("a").contains(&Event::Timer));
+    assert_eq!((actors.stats().running, actors.stats().lost_timers), (0, 0));
+}
+
+#[test]
+fn a_stop_on_purpose_ends_the_timer() {
+    paused(async {
+        let actors = probes();
+        actors.call("a", Act::SetTimer(secs(5)).then(Act::Stop)).await.unwrap();
+        assert_the_timer_has_ended(&actors).await;
+
+        actors.shared().script("a", Step::Stop, Act::Fail);
+        actors.call("a", Act::SetTimer(secs(5))).await.unwrap();
+        actors.stop("a").await.unwrap_err();
+        assert_the_timer_has_ended(&actors).await;
+
+        let actors = in_a_backoff().await;
+        assert_matches!(
+            actors.call_if_running("a", Act::Nothing).await,
+            Err(CallError::NotRunning)
+        );
+        assert_matches!(actors.stop("a").await, Ok(false));
+        assert_the_timer_has_ended(&actors).await;
+    });
+}
+
+#[test]
+fn a_shutdown_reports_a_timer_that_has_no_instance_to_stop() {
+    paused(async {
+        let actors = in_a_backoff().await;
+        let origin = Instant::now();
+        let error = actors.shutdown(secs(10)).await.unwrap_err();
+        assert_eq!(origin.elapsed(), Duration::ZERO);
+        assert_eq!((error.lost_timers, error.failures.len()), (1, 0));
+        assert_eq!(actors.shared().dropped_timers("a"), [Shutdown]);
+    });
+}
+
+/// Returns a set in which `a` cannot start, and has so many one-way messages.
+fn in_an_outage(actors: Actors<Probe>, count: u32) -> Actors<Probe> {
+    actors.shared().script("a", Step::Start, Act::Fail);
+    for number in 0..count {
+        actors.send("a", Act::Note(number)).unwrap();
+    }
+    actors
+}
+
+#[test]
+fn one_way_messages_wait_in_order_for_the_end_of_an_outage() {
+    paused(async {
+        let actors = in_an_outage(probes(), 5_000);
+        let origin = Instant::now();
+        for number in 5_000..5_600 {
+            sleep(ms(100)).await;
+            actors.send("a", Act::Note(number)).unwrap();
+        }
+        actors.shared().script("a", Step::Start, Act::Nothing);
+        sleep(secs(11)).await;
+
+        assert_eq!(actors.shared().notes("a"), Vec::from_iter(0..5_600));
+        assert_backs_off(&actors.shared().times("a", Event::Start, origin));
+        assert_eq!(actors.stats().lost_messages, 0);
+    });
+}
+
+#[test]
+fn a_call_waits_for_no_backoff() {
+    paused(async {
+        let actors = in_an_outage(probes(), 2);
+        sleep(secs(30)).await;
+        let origin = Instant::now();
+        for number in 2..5 {
+            let call = actors.call("a", Act::Note(99));
+            actors.send("a", Act::Note(number)).unwrap();
+            assert_matches!(call.await, Err(CallError::StartFailed(_)));
+        }
+        actors.shared().script("a", Step::Start, Act::Nothing);
+        assert_matches!(actors.call("a", Act::Nothing).await, Ok(6));
+        assert_eq!(origin.elapsed(), Duration::ZERO);
+        assert_eq!(actors.shared().notes("a"), [0, 1, 2, 3, 4]);
+    });
+}
+
+#[test]
+fn one_way_messages_are_dropped_and_reported_after_the_idle_timeout_or_an_hour() {
+    paused_for(2 * HOUR, async {
+        for (idle_timeout, limit) in [(secs(120), secs(120)), (Duration::MAX, HOUR)] {
+            let builder = builder().leases(LeaseClock::new().leases).idle_timeout(idle_timeout);
+            let actors = in_an_outage(build(builder), 7);
+            sleep(limit - ms(5)).await;
+            assert_eq!(actors.stats().lost_messages, 0);
+            sleep(ms(10)).await;
+            assert_eq!(actors.shared().dropped_messages("a"), [(7, KeptFailing)]);
+            assert_eq!((actors.stats().lost_messages, actors.stats().running), (7, 0));
+        }
+    });
+}
+
+#[test]
+fn a_shutdown_retries_a_start_for_half_of_its_grace() {
+    paused(async {
+        let actors = in_an_outage(probes(), 3);
+        let recover = async {
+            sleep(secs(1)).await;
+            actors.shared().script("a", Step::Start, Act::Nothing);
+        };
+        tokio::join!(actors.shutdown(secs(10)), recover).0.unwrap();
+        assert_eq!(actors.shared().saved("a"), 3);
+
+        let actors = in_an_outage(probes(), 3);
+        let origin = Instant::now();
+        assert_eq!(actors.shutdown(secs(10)).await.unwrap_err().lost_messages, 3);
+        assert_eq!(origin.elapsed(), secs(5));
+        assert_eq!(actors.shared().dropped_messages("a"), [(3, Shutdown)]);
+    });
+}
