@@ -242,3 +242,139 @@ fn new_tables_of_a_parent_and_its_children_list_their_keys_in_different_orders()
     assert_ne!(first, second);
     assert!(parent != first && parent != second);
 }
+
+/// A remote lease stays with the process that acquired it.
+#[cfg(not(any(leasehold_core_tests, leasehold_tiny)))]
+mod remote {
+    use std::sync::atomic::AtomicUsize;
+
+    use leasehold::grantor::{Grantor, Request, Timing};
+    use leasehold::leadership::Election;
+    use leasehold::reads::ReadLease;
+    use leasehold::shards::Shards;
+    use leasehold::testing::cluster::Cluster;
+    use leasehold::testing::store::{Connection, Store};
+    use leasehold::{AcquireError, Cause, RevokeError};
+
+    use super::*;
+
+    /// Counts its requests and its drop. Over a socket that a child shares, each would reach the parent's server.
+    struct Counted(Connection, Arc<AtomicUsize>);
+
+    impl Grantor<String> for Counted {
+        fn submit(&self, request: Request<String>) {
+            self.1.fetch_add(1, Relaxed);
+            self.0.submit(request);
+        }
+
+        fn timing(&self) -> Timing {
+            self.0.timing()
+        }
+
+        fn lists(&self) -> bool {
+            true
+        }
+    }
+
+    impl Drop for Counted {
+        fn drop(&mut self) {
+            self.1.fetch_add(1, Relaxed);
+        }
+    }
+
+    fn cluster() -> (Cluster, Arc<AtomicUsize>) {
+        let clock = ManualClock::new();
+        let store = Store::by_hand(clock.clone());
+        let calls = Arc::new(AtomicUsize::new(0));
+        let (server, count) = (store.clone(), calls.clone());
+        let connect = move |timing| Counted(server.connect(timing), count.clone());
+        (Cluster::of(connect, move || store.run(), clock, Timing::new(LONG).unwrap(), 0), calls)
+    }
+
+    #[test]
+    fn every_kind_of_lease_is_lost_in_a_child() {
+        own_process!();
+        let (cluster, _) = cluster();
+        let process = cluster.process();
+        let holder = process.leases().holder("ann", LONG);
+        let mut lease = holder.acquire("plain").wait().unwrap();
+        let mut permit = holder.permit("permit", 2).wait().unwrap();
+        let election = Election::<u64>::on(process.leases(), "boss").wait().unwrap();
+        let mut leader = election.candidate("ann", LONG).campaign(1).wait().unwrap();
+        let shards = Shards::on(process.leases(), "orders", 1).wait().unwrap();
+        let mut member = shards.member("ann", LONG);
+        let mut shard = cluster.wait(member.recv_async(), LONG).unwrap().unwrap();
+        let price = ReadLease::new();
+        price.serve(&lease, 3).unwrap();
+        let reading = price.enter().unwrap();
+        let watch = lease.watch();
+
+        // A failed call ends the lease for all later ones, so each has a child of its own.
+        let mut call = |number| match number {
+            0 => lease.check().err().map(|lost| lost.cause),
+            1 => lease.renew().err().map(|lost| lost.cause),
+            2 => lease.renew_for(2 * LONG).err().map(|lost| lost.cause),
+            3 => watch.check().err().map(|lost| lost.cause),
+            4 => permit.renew().err().map(|lost| lost.cause),
+            5 => leader.renew().err().map(|lost| lost.cause),
+            6 => shard.renew().err().map(|lost| lost.cause),
+            7 => reading.check().err().map(|lost| lost.cause),
+            8 => price.read(|price| *price).err().map(|_| Cause::Unreachable),
+            _ => Task::new(watch.ended()).poll(),
+        };
+        for number in 0..10 {
+            let is_lost = succeeds_in_child(|| assert_eq!(call(number), Some(Cause::Unreachable)));
+            assert!(is_lost, "call {number} in the child");
+            assert_eq!(call(number), None, "call {number} in the parent");
+        }
+    }
+
+    #[test]
+    fn a_child_never_uses_the_grantor_of_its_parent() {
+        own_process!();
+        let (cluster, calls) = cluster();
+        let process = cluster.process();
+        let leases = process.leases().clone();
+        let holder = leases.holder("ann", LONG);
+        let held = ["dropped", "ended"].map(|key| holder.acquire(key).wait().unwrap());
+        let mut waiting = Task::waiting(holder.acquire("ended"));
+        let permit = holder.permit("permit", 1).wait().unwrap();
+        let at_gate = Task::waiting(holder.permit("permit", 1));
+        let other = cluster.process();
+        let _kept = other.leases().holder("bob", LONG).acquire("closing").wait().unwrap();
+        let closing = Task::waiting(other.leases().close());
+        let before = calls.load(Relaxed);
+        assert!(succeeds_in_child(|| {
+            assert!(matches!(waiting.poll(), Some(Err(AcquireError::Failed(_)))));
+            let rejected = holder.acquire("free").wait().unwrap_err();
+            assert!(rejected.to_string().contains("forked"), "{rejected}");
+            assert_eq!(
+                leases.revoke("ended", Duration::ZERO).wait(),
+                Err(RevokeError::Unreachable)
+            );
+            // The renewals of the parent become due, and then its leases run out.
+            cluster.pass(2 * LONG);
+            let [dropped, ended] = held;
+            drop((dropped, permit, waiting, at_gate, closing));
+            holder.end();
+            drop(ended);
+            assert_eq!(leases.close().wait(), Ok(()));
+            drop((holder, leases, process));
+            assert_eq!(calls.load(Relaxed), before);
+        }));
+    }
+
+    #[test]
+    fn a_child_can_connect_again() {
+        own_process!();
+        let (cluster, _) = cluster();
+        let parent = cluster.process();
+        let _held = parent.leases().holder("ann", LONG).acquire("held").wait().unwrap();
+        assert!(succeeds_in_child(|| {
+            let child = cluster.process();
+            let lease = child.leases().holder("bob", 3 * LONG).acquire("free").wait().unwrap();
+            cluster.pass(2 * LONG);
+            assert!(lease.check().is_ok());
+        }));
+    }
+}

@@ -7,6 +7,7 @@ use core::task::Waker;
 use core::time::Duration;
 
 use super::call::{RemoteCall, SendContext, TimingTicks};
+use super::own_state::OwnState;
 use super::state::{Effects, RemoteState};
 use crate::clock::{Clock, TickRate};
 use crate::grantor::Grantor;
@@ -30,12 +31,12 @@ pub(crate) struct Remote<K: Key> {
     pub(super) hash_key: HashKey<K>,
     /// The table's bound on keys, which applies to the plain leases of this process.
     pub(super) max_capacity: usize,
-    pub(super) grantor: Box<dyn Grantor<K>>,
+    pub(super) grantor: Arc<dyn Grantor<K>>,
     /// [`Grantor::pools`], read once so that all steps of a request agree.
     pub(super) pools: bool,
     timing: TimingTicks,
     own: Weak<Self>,
-    pub(super) state: Lock<RemoteState<K>>,
+    pub(super) state: OwnState<K>,
     /// When [`run`](Self::run) is called next.
     next_run: Lock<Timer>,
 }
@@ -82,10 +83,10 @@ impl<K: Key> Remote<K> {
             rate,
             hash_key,
             max_capacity,
-            state: Lock::new(RemoteState::new(rate)),
+            state: OwnState::new(rate),
             timing: TimingTicks::new(grantor.timing(), rate, max_term),
             pools: grantor.pools(),
-            grantor,
+            grantor: grantor.into(),
             own: own.clone(),
             next_run: Lock::new(Timer::default()),
         })
@@ -167,8 +168,20 @@ impl<K: Key> Remote<K> {
 
     /// Sends the messages that are due, and ends the leases that are over.
     fn run(&self) {
+        if self.state.is_inherited() {
+            return;
+        }
         self.next_run.lock().clear();
         self.update(RemoteState::run);
+    }
+}
+
+impl<K: Key> Drop for Remote<K> {
+    fn drop(&mut self) {
+        if self.state.is_inherited() {
+            // The grantor's destructor may end the parent's session, through a socket that both processes share.
+            mem::forget(self.grantor.clone());
+        }
     }
 }
 
@@ -178,12 +191,15 @@ impl<K: Key> Client<K> for Remote<K> {
     }
 
     fn receive(&self, message: &Message<K>, answer: Answer) {
-        self.update(|state, ctx| state.receive(message, answer, ctx));
+        // A child would take a grant for its parent as unwanted, and release it.
+        if !self.state.is_inherited() {
+            self.update(|state, ctx| state.receive(message, answer, ctx));
+        }
     }
 
     fn queued(&self, message: &Message<K>) {
         let ctx = self.ctx();
-        let must_release = self.state.lock().queued(message, &ctx);
+        let must_release = !self.state.is_inherited() && self.state.lock().queued(message, &ctx);
         if must_release {
             // The timer sends it, as the grantor may hold a lock that `submit` needs.
             self.run_at(ctx.now);

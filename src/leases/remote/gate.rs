@@ -252,7 +252,8 @@ impl<K: Key> GatedRequest<K> {
 
 impl<K: Key> Drop for GatedRequest<K> {
     fn drop(&mut self) {
-        if self.waiting_since.is_some() {
+        // In a forked child, the wait is part of the parent's metrics.
+        if self.waiting_since.is_some() && !self.remote().state.is_inherited() {
             self.remote().count(|stats| stats.waiting -= 1);
         }
     }

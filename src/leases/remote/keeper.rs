@@ -13,6 +13,9 @@ use crate::table::store::handle::Valid;
 
 impl<K: Key> Keeper for Remote<K> {
     fn peek(&self, lease: &Grant) -> Valid {
+        if self.state.is_inherited() {
+            return Valid { remaining: 0, closing: false };
+        }
         let lease = lease.remote();
         let now = lease.time(self.time.now());
         lease.deadline.load().left_at(now)
@@ -23,6 +26,9 @@ impl<K: Key> Keeper for Remote<K> {
     }
 
     fn check(&self, lease: &Grant, ahead: u64) -> Result<Valid, Cause> {
+        if self.state.is_inherited() {
+            return Err(Cause::Unreachable);
+        }
         let lease = lease.remote();
         lease.check(self.time.now(), ahead).ok_or_else(|| {
             // Only the cause of the end needs the lock. The holder's tenure stores it, and does not ask again.
@@ -35,6 +41,9 @@ impl<K: Key> Keeper for Remote<K> {
 
     /// Renews the term. The deadline follows as far as the grantor's promise allows.
     fn renew(&self, lease: &Grant, term: u64, _: u64) -> Result<(), NotRenewed> {
+        if self.state.is_inherited() {
+            return Err(NotRenewed::Lost(Cause::Unreachable));
+        }
         let (&RemoteGrant { id, token, .. }, now) = (lease.remote(), self.time.now());
         let mut state = self.state.lock();
         let RemoteState { tenures, metrics, .. } = &mut *state;

@@ -32,7 +32,7 @@
 //! |---|---|
 //! | what `Leases` and patterns call | `connect`; `backend`; `gate` for permits and shared leases; `scope`; `listing` |
 //! | the methods of a connection | `requests` to acquire; `keeper` to hold; `replies`; `connection` |
-//! | the lock, the timer and the effects | `driver` |
+//! | the lock, the timer and the effects | `driver`; `own_state` for forks |
 //! | plain data under that lock | `state`, with a `tenure` per request; `call`, `due_queue`, `publication`, `metrics` |
 //! | shared with the holder | `RemoteGrant`, in `state/remote_grant.rs` |
 
@@ -46,6 +46,7 @@ mod gate;
 mod keeper;
 mod listing;
 mod metrics;
+mod own_state;
 mod publication;
 pub(super) mod replies;
 mod requests;

@@ -96,13 +96,17 @@ impl<K: Key> Remote<K> {
         topic: Topic,
         tokens: (Option<Token>, Option<Token>),
     ) -> Answered<K> {
+        let answered = Answered { remote: self.to_arc(), id: call.id };
+        if self.state.is_inherited() {
+            // The answer to a question that the state lacks is `Unreachable`.
+            return answered;
+        }
         if !self.time.is_swept() {
             // If there is no thread for the waker, it is called by the grantor's.
             let _ = self.time.clone().start_sweeper();
         }
-        let id = call.id;
         self.update(|state, ctx| state.question(call, topic, tokens, ctx));
-        Answered { remote: self.to_arc(), id }
+        answered
     }
 
     /// Waits until the grantor has confirmed all releases: those of one scope, or all.
@@ -166,6 +170,10 @@ impl<K: Key> Future for Settled<K> {
 
 impl<K: Key> Drop for Settled<K> {
     fn drop(&mut self) {
+        // It may be registered in the parent's state.
+        if self.remote.state.is_inherited() {
+            return;
+        }
         let mut state = self.remote.state.lock();
         state.settling_scopes -= usize::from(self.scope.is_some());
         let waker = state.settling.leave(&mut self.waker_index);

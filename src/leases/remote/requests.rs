@@ -30,6 +30,12 @@ impl<K: Key> Remote<K> {
         options: Options<'_>,
         scope: Option<&ScopeLink>,
     ) -> Result<(), AcquireError> {
+        if self.state.is_inherited() {
+            return Err(AcquireError::Failed(
+                "this process was forked after it had connected to the backend: connect again"
+                    .into(),
+            ));
+        }
         let (id, role, holder) = (own.id(), own.role(), &own.holder);
         // An invalid term fails without a round trip.
         let term = self.time.term_ticks(holder.terms.granted)?;

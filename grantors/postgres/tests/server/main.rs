@@ -10,6 +10,8 @@ mod crashes;
 mod errors;
 mod failover;
 mod faults;
+#[cfg(target_os = "linux")]
+mod forks;
 mod guarding;
 mod hosts;
 mod invariants;
