@@ -26,6 +26,7 @@ fn keys_and_items_that_are_stored_as_text() {
         ($text:ty) => {
             spawn!(connect("").keys::<$text>());
             spawn!(connect("").keys::<$text>().connection());
+            spawn!(connect("").keys::<$text>().client());
             spawn!(guard(any(), &any::<Lease<$text>>()));
             spawn!(guard_watch(any(), &any::<Watch<$text>>()));
             spawn!(any::<Claims>().push_in(any(), any::<$text>(), any::<$text>(), any()));

@@ -71,6 +71,16 @@ impl Drop for Link {
     }
 }
 
+/// Opens a session for the user's own statements. A task on the current runtime drives it until the client is dropped.
+pub(crate) async fn open_client(
+    settings: Settings,
+    connector: Option<Dial>,
+) -> Result<Client, ConnectError> {
+    let (client, mut messages) = Arc::new(Login { settings, connector }).run(None).await?;
+    tokio::spawn(async move { while let Some(Ok(_)) = messages.next().await {} });
+    Ok(client)
+}
+
 /// Where to connect to, and how.
 pub(crate) struct Address {
     pub(crate) schema: Schema,
