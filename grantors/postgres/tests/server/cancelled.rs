@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use deadpool_postgres::{Manager, Object, Pool};
-use leasehold_postgres::tokio_postgres::{Client, NoTls};
+use leasehold_postgres::tokio_postgres::error::SqlState;
+use leasehold_postgres::tokio_postgres::{self, Client, NoTls};
 use tokio::time::timeout;
 
-use crate::support::{BLOCKED, DEADLINE, client, server, until};
+use crate::pooler::Pooler;
+use crate::support::{BLOCKED, DEADLINE, Server, client, server, until, url};
 
 const UPDATE: &str = "UPDATE account SET balance = balance + 1";
 /// A parameter for a URL.
@@ -72,6 +74,20 @@ async fn a_statement_timeout_frees_the_connection_of_deadpool() {
     let pool = row.deadpool(STATEMENT_TIMEOUT);
     row.cancel(async { pool.get().await.unwrap().batch_execute(UPDATE).await }).await;
     assert_works(&pool).await;
+}
+
+#[tokio::test]
+async fn pgbouncer_rejects_the_timeout_in_a_url_and_keeps_that_of_the_role() {
+    let server = Server::start();
+    let alter = "ALTER ROLE postgres SET statement_timeout = '1min'";
+    server.client().await.batch_execute(alter).await.unwrap();
+    let pooler = Pooler::start(&server);
+    let url = url(pooler.port);
+
+    let rejected = tokio_postgres::connect(&format!("{url}{STATEMENT_TIMEOUT}"), NoTls).await;
+    assert_eq!(rejected.err().unwrap().code(), Some(&SqlState::PROTOCOL_VIOLATION));
+    let is_set = "SELECT WHERE current_setting('statement_timeout') = '1min'";
+    assert_eq!(client(&url).await.query_typed(is_set, &[]).await.unwrap().len(), 1);
 }
 
 /// Closes a connection instead of returning it to the pool.
