@@ -7,14 +7,21 @@
 //! echo 'ann deposit 1 50' | nc 127.0.0.1 7001   # ok 50: deposit number 1, of 50
 //! echo 'ann deposit 1 50' | nc 127.0.0.1 7002   # ok 50: a retry is not applied again
 //! echo 'ann balance' | nc 127.0.0.1 7002        # ok 50
+//!
+//! echo 'ann hold 1 20 5' | nc 127.0.0.1 7001    # ok 30: hold number 1, of 20, which is released after 5 s
+//! echo 'ann hold 2 10 60' | nc 127.0.0.1 7001   # ok 20
+//! echo 'ann pay 2 bob' | nc 127.0.0.1 7001      # ok 20: ends hold number 2, and notifies the wallet `bob`
+//! echo 'bob balance' | nc 127.0.0.1 7002        # ok 10
 //! ```
 //!
 //! Kill or pause the first process, and the second takes the wallet over after one promise. After Ctrl-C, it does so at once.
-//! A client that gets no `ok` sends the same line again, to any process. So each deposit is applied exactly once.
+//! A client that gets an error or no response sends the same line again, to any process. So each is applied exactly once.
+//! The release of a hold and the notification of a payee are jobs, which commit with their step and survive any restart.
 //!
-//! `wallet.rs` is the actor and its database, and `node.rs` the server, which has no authentication. The program creates the
-//! tables `wallets` and `deposits`, and the schema `leasehold`.
+//! `wallet.rs` is the actor, and `node.rs` the server, which has no authentication. The program creates the schema
+//! `leasehold`, and the four tables in `database.rs`.
 
+mod database;
 mod node;
 mod wallet;
 

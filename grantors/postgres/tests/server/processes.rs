@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread::spawn;
 use std::time::Duration;
 
-const ROLE: &str = "LEASEHOLD_ROLE";
+pub(crate) const ROLE: &str = "LEASEHOLD_ROLE";
 const MARK: &str = "> ";
 
 /// Returns what this process is to do, if a test has started it.
