@@ -12,7 +12,7 @@ use std::alloc;
 
 use super::os::{HUGE_PAGE, fills_huge_page, os_page};
 #[cfg(any(target_os = "linux", target_os = "android"))]
-use super::os::{IS_SIMULATED, mapping};
+use super::os::{IS_SIMULATED, Items, mapping};
 
 /// The most addresses that a block reserves for later ones. It also reserves no more than the table has already.
 #[cfg(any(target_os = "linux", target_os = "android"))]
@@ -103,6 +103,9 @@ impl Block {
                 Self { start, mapped_bytes, spare_bytes }
             }
         };
+        // Ask first. Under `mlockall`, the commit itself faults the memory in, and would do so with small pages.
+        let whole = Items { start: block.start, item_bytes: layout.size(), len: 1, spare_bytes: 0 };
+        whole.ask_for_huge_pages();
         // SAFETY: the addresses are reserved.
         unsafe { mapping::commit(block.start.as_ptr(), layout.size()) }.then_some(block)
     }

@@ -29,6 +29,7 @@
 //! | A huge page that is purged in part stays allocated until memory is short. | `mm/transhuge.rst`, "Partial unmap" | first splits it with `MADV_COLD` |
 //! | `khugepaged` refills purged memory to make huge pages. | `admin-guide/mm/transhuge.rst`, `max_ptes_none` | forbids them there |
 //! | A purge can clear the tags of a live block. | `arch/arm64/memory-tagging-extension.rst` | leaves tagged addresses alone |
+//! | `mprotect` faults a locked mapping in when it becomes writable. | `mprotect_fixup` in `mm/mprotect.c` | lets a block ask for huge pages before that |
 //! | On hugetlbfs, 5.18 to 6.0 round the length of a purge up. | `madvise_dontneed_free_valid_vma` in `mm/madvise.c` | purges nothing that rejects `MADV_COLD`, unless all memory does |
 //! | Advice about huge pages splits a mapping, even beyond the allocation's life. A process may have 65,530. | `max_map_count` in `proc_sys_vm(5)` | advises only large allocations |
 

@@ -1,8 +1,8 @@
 //! A large table maps its chunks itself, so no allocator sees them. These tests ask the kernel instead.
 #![cfg(all(target_os = "linux", target_env = "gnu", not(leasehold_tiny)))]
 
-use std::fs;
 use std::os::unix::process::ExitStatusExt;
+use std::{fs, ptr};
 
 use leasehold::clock::ManualClock;
 
@@ -29,11 +29,43 @@ fn mapping_count() -> usize {
     fs::read_to_string("/proc/self/maps").unwrap().lines().count()
 }
 
+/// Returns the number behind `label` in a file of the kernel, if it has one.
+fn reported(file: &str, label: &str) -> Option<usize> {
+    let text = fs::read_to_string(file).ok()?;
+    let rest = text.lines().find_map(|line| line.strip_prefix(label))?;
+    rest.split_whitespace().next()?.parse().ok()
+}
+
 /// Returns the size of all mappings, in bytes.
 fn address_space() -> usize {
-    let status = fs::read_to_string("/proc/self/status").unwrap();
-    let line = status.lines().find(|line| line.starts_with("VmSize:")).unwrap();
-    line.split_whitespace().nth(1).unwrap().parse::<usize>().unwrap() << 10
+    reported("/proc/self/status", "VmSize:").unwrap() << 10
+}
+
+fn huge_page_bytes() -> usize {
+    reported("/proc/self/smaps_rollup", "AnonHugePages:").unwrap_or(0) << 10
+}
+
+/// Returns how often the machine had no huge page for a fault.
+fn huge_page_shortages() -> Option<usize> {
+    reported("/proc/vmstat", "thp_fault_fallback ")
+}
+
+/// Locks all later mappings. Returns `false` if this process may not lock `bytes`.
+fn lock_future_memory(bytes: usize) -> bool {
+    let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
+    // SAFETY: locking changes no contents, and nothing else has the new mapping.
+    unsafe {
+        if libc::mlockall(libc::MCL_FUTURE) != 0 {
+            return false;
+        }
+        // The limit applies only when something is mapped.
+        let probe = libc::mmap(ptr::null_mut(), bytes, libc::PROT_NONE, flags, -1, 0);
+        if probe == libc::MAP_FAILED {
+            libc::munlockall();
+            return false;
+        }
+        libc::munmap(probe, bytes) == 0
+    }
 }
 
 #[test]
@@ -47,6 +79,34 @@ fn the_chunks_of_a_table_merge_into_few_mappings() {
     assert!(table.memory_bytes() > 40 * MIB, "too few chunks to show anything");
     let added = mapping_count() - before;
     assert!(added <= 20, "{added} mappings");
+}
+
+/// Returns a table of a million keys, with the mappings and the bytes of huge pages that it has added.
+fn measured_table() -> (Table, usize, usize) {
+    let mappings = mapping_count();
+    let huge_bytes = huge_page_bytes();
+    let table = grown_table(1_000_000);
+    (table, mapping_count() - mappings, huge_page_bytes().saturating_sub(huge_bytes))
+}
+
+#[test]
+fn locked_memory_costs_a_table_neither_huge_pages_nor_mappings() {
+    own_process!();
+    if is_emulated() {
+        return;
+    }
+    let shortages = huge_page_shortages();
+    let (_unlocked, _, usual_huge_bytes) = measured_table();
+    if !lock_future_memory(512 * MIB) {
+        println!("this process may not lock that much memory");
+        return;
+    }
+    let (_locked, mappings, huge_bytes) = measured_table();
+    println!("{mappings} mappings, and {huge_bytes} of {usual_huge_bytes} bytes in huge pages");
+    if huge_page_shortages() == shortages {
+        assert!(huge_bytes >= usual_huge_bytes / 2);
+    }
+    assert!(mappings <= 20);
 }
 
 #[test]

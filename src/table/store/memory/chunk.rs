@@ -92,9 +92,6 @@ impl<K> Chunk<K> {
             reserve: Reserve::default(),
             is_purged: AtomicBool::new(false),
         };
-        if policy.huge {
-            chunk.items().ask_for_huge_pages();
-        }
         NonNull::from(Box::leak(Box::new(chunk)))
     }
 
