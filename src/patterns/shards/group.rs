@@ -15,6 +15,8 @@
 //!
 //! A former owner may itself still wait for the shard. The thread that changes the plan withdraws that request.
 //!
+//! A member that is dropped asks its own workers, as there may be no next owner to do step 2.
+//!
 //! Across processes, listings add the other members' places to the plan. A foreign next owner only queues: step 2 is
 //! done by the process that holds the shard, once its own plan agrees. So processes whose plans differ for a moment do
 //! not take shards from each other. The plan keeps its foreign places while listings fail.
@@ -55,8 +57,10 @@ struct Holding {
     watch: Watch<u64>,
     /// How long the worker may take to let go of the shard.
     limit: Duration,
-    /// The tick before which the lease is not revoked again for another process.
+    /// The tick before which [`Group::hand_over`] does not revoke the lease again.
     asked_until: u64,
+    /// Its member was dropped.
+    is_abandoned: bool,
 }
 
 struct State {
@@ -214,7 +218,29 @@ impl Group {
         self.hand_over();
     }
 
-    /// Asks the workers of this process to let go of the shards that the plan gives to other processes.
+    /// Asks the workers of a dropped member to let go of their shards, which it has received with these tokens.
+    #[inline]
+    pub(super) fn abandon(&self, shards: impl Iterator<Item = (u64, Token)>) {
+        let mut state = self.state.lock();
+        let mut leaving = Vec::new();
+        for (shard, token) in shards {
+            // The lease may have ended, and another member may have the shard by now.
+            let holding = state.holdings[shard as usize].as_mut();
+            if let Some(holding) = holding.filter(|it| it.watch.token() == token) {
+                holding.is_abandoned = true;
+                leaving.push(shard);
+            }
+        }
+        drop(state);
+        if self.peers.is_some() {
+            self.hand_over();
+        } else {
+            leaving.into_iter().for_each(|shard| self.ask_for(shard));
+        }
+    }
+
+    /// Across processes, asks the workers of this one to let go of the shards that are abandoned, or that the plan gives
+    /// to other processes.
     #[inline]
     fn hand_over(&self) {
         let Some(peers) = &self.peers else { return };
@@ -229,7 +255,7 @@ impl Group {
             };
             let is_foreign = plan.owner(shard).is_some_and(|place| !members.contains_key(&place));
             // A revocation goes through the grantor and can fail, so it is repeated, but not with every listing.
-            if is_foreign && holding.asked_until <= now {
+            if (is_foreign || holding.is_abandoned) && holding.asked_until <= now {
                 holding.asked_until = now.saturating_add(promise);
                 leaving.push(holding.clone());
             }
@@ -251,7 +277,7 @@ impl Group {
         lease: &Lease<u64>,
         limit: Duration,
     ) -> bool {
-        let holding = Holding { watch: lease.watch(), limit, asked_until: 0 };
+        let holding = Holding { watch: lease.watch(), limit, asked_until: 0, is_abandoned: false };
         let mut state = self.state.lock();
         let is_owner = !state.is_closed && state.is_owner(seat, *lease.key());
         let last = is_owner.then(|| state.holdings[*lease.key() as usize].replace(holding));

@@ -47,6 +47,59 @@ fn a_shard_is_handed_over_even_if_only_its_lease_is_left() {
     assert_eq!(work(&cluster, [&mut next], MOMENT), [1]);
 }
 
+/// Returns how many of the shards are revoked, and still valid.
+fn draining(shards: &mut [Lease<u64>]) -> usize {
+    let is_draining = |shard: &mut Lease<u64>| {
+        shard.renew().is_err_and(|lost| lost.cause == Cause::Revoked) && shard.check().is_ok()
+    };
+    shards.iter_mut().map(is_draining).filter(|it| *it).count()
+}
+
+#[test]
+fn the_workers_of_the_last_member_drain() {
+    for count in [8, 2_000] {
+        let (cluster, [here]) = cluster(0);
+        let mut worker = Worker::new(&shards(&here, count as u64), "ann");
+        assert_eq!(work(&cluster, [&mut worker], MOMENT), [count]);
+        drop(worker.member);
+        cluster.pass(MOMENT);
+        assert_eq!(draining(&mut worker.held), count);
+    }
+}
+
+#[test]
+fn the_workers_of_members_that_are_dropped_together_drain() {
+    let (cluster, [here, there]) = cluster(0);
+    let group = shards(&here, 12);
+    let [mut a, mut b, mut c] =
+        [&group, &group, &shards(&there, 12)].map(|it| Worker::new(it, "node"));
+    assert_eq!(work(&cluster, [&mut a, &mut b, &mut c], SECOND), [4, 4, 4]);
+    drop(c.member);
+    // The others know that they are the last ones.
+    cluster.pass(MOMENT);
+    drop((a.member, b.member));
+    cluster.pass(MOMENT);
+    assert_eq!([a.held, b.held, c.held].map(|mut held| draining(&mut held)), [4, 4, 4]);
+}
+
+#[test]
+fn the_workers_of_a_member_that_is_dropped_in_an_outage_drain_after_it() {
+    let (cluster, [here]) = cluster(0);
+    let mut worker = Worker::new(&shards(&here, 4), "ann");
+    assert_eq!(work(&cluster, [&mut worker], MOMENT), [4]);
+    here.faults().set(Trouble::blocked());
+    drop(worker.member);
+    let mut causes = Vec::new();
+    for second in 0..30 {
+        if second == 4 {
+            here.faults().set(Trouble::none());
+        }
+        cluster.pass(SECOND);
+        worker.held.retain_mut(|shard| shard.renew().map_err(|it| causes.push(it.cause)).is_ok());
+    }
+    assert_eq!(causes, [Cause::Revoked; 4]);
+}
+
 #[test]
 fn another_count_is_rejected_until_the_last_old_shard_is_released() {
     let (cluster, [here, there]) = cluster(0);

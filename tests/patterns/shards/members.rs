@@ -132,28 +132,59 @@ fn a_member_keeps_its_membership_while_it_waits() {
 }
 
 #[test]
-fn a_member_that_is_dropped_ends_no_lease_and_its_shards_move_when_asked() {
+fn a_member_that_is_dropped_ends_no_lease_and_its_shards_move_when_released() {
     let group = Group::new(6);
     let (mut members, mut mine) = group.members(2);
     drop(members.remove(1));
-    assert!(mine[1].values_mut().all(|shard| shard.renew().is_ok()));
     assert_eq!(receive(&mut members[0], &mut mine[0]), 0);
-    assert_eq!(asked(&mut mine[1]), 3);
+    assert!(mine[1].values().all(|shard| shard.check().is_ok()));
+    assert_eq!([asked(&mut mine[0]), asked(&mut mine[1])], [0, 3]);
     drop(mine.remove(1));
     assert_eq!(receive(&mut members[0], &mut mine[0]), 3);
 }
 
 #[test]
-fn the_shards_of_the_last_member_are_revoked_only_by_close() {
-    let group = Group::new(6);
-    let (members, mut mine) = group.members(1);
-    drop(members);
-    for _ in 0..6 {
-        group.world.jump(TERM / 3);
-        assert!(mine[0].values_mut().all(|shard| shard.renew().is_ok()));
+fn the_workers_of_the_last_members_drain_within_their_limit() {
+    for (shards, count) in [(8, 1), (3_000, 1), (3_000, 5)] {
+        let group = Group::new(shards as u64);
+        let (members, mut mine) = group.members(count);
+        drop(members);
+        assert_eq!(mine.iter_mut().map(asked).sum::<usize>(), shards);
+        group.world.jump(DRAIN - TICK);
+        assert!(mine.iter().flat_map(Mine::values).all(|shard| shard.check().is_ok()));
+        group.world.jump(TICK);
+        assert!(mine.iter().flat_map(Mine::values).all(|shard| shard.check().is_err()));
+
+        // The group stays open.
+        drop(mine);
+        assert_eq!(receive(&mut group.member(count), &mut Mine::new()), shards);
     }
-    drop(group.shards.close());
-    assert_eq!(asked(&mut mine[0]), 6);
+}
+
+#[test]
+fn a_dropped_members_workers_drain_although_the_next_owner_never_asks() {
+    let group = Group::new(6);
+    let (mut members, mut mine) = group.members(2);
+    drop(members.remove(1));
+    members[0].end();
+    assert_eq!(asked(&mut mine[1]), 3);
+}
+
+#[test]
+fn the_last_members_workers_outlast_its_membership_until_it_is_dropped() {
+    for rejoins in [false, true] {
+        let group = Group::new(6);
+        let (mut members, mut mine) = group.members(1);
+        for _ in 0..6 {
+            group.world.jump(TERM / 3);
+            assert_eq!(asked(&mut mine[0]), 0);
+        }
+        if rejoins {
+            assert_eq!(receive(&mut members[0], &mut mine[0]) + asked(&mut mine[0]), 0);
+        }
+        drop(members);
+        assert_eq!(asked(&mut mine[0]), 6);
+    }
 }
 
 #[test]

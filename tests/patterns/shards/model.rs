@@ -151,7 +151,18 @@ impl Model {
         self.shards[shard].take_if(|held| held.lease == lease);
     }
 
-    pub(crate) fn leave(&mut self, member: usize) {
+    /// A member is dropped, and its workers are asked to let go.
+    pub(crate) fn drop_member(&mut self, member: usize) {
+        self.leave(member);
+        for held in self.shards.iter_mut().flatten() {
+            if held.life == self.lives[member] && !held.asked && held.limit > self.now {
+                held.asked = true;
+                held.limit = self.now + DRAIN;
+            }
+        }
+    }
+
+    fn leave(&mut self, member: usize) {
         (self.members[member], self.places[member]) = (Presence::Gone, None);
     }
 

@@ -156,7 +156,7 @@ impl Simulation {
             }
             _ => {
                 self.members[number] = Life::Gone;
-                self.model.leave(number);
+                self.model.drop_member(number);
             }
         }
     }
