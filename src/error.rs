@@ -214,7 +214,7 @@ impl fmt::Display for ResourceError {
                  with a larger max_capacity"
             ),
             Self::Crowded => f.write_str(
-                "too many keys have the same hash: use a hasher that distinguishes them",
+                "too many keys have the same hash: check the `Hash` of the key type, and any custom hasher",
             ),
             Self::Exhausted => f.write_str(
                 "the table has no fencing tokens left after 2^46 resources: build a new one",

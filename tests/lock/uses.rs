@@ -1,5 +1,8 @@
 //! Locks that real programs need, each without a map of mutexes.
 
+use std::hash::{Hash, Hasher};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
 use leasehold::lock::{Guard, Report};
 use leasehold::{KeyedLock, KeyedRwLock};
 
@@ -67,4 +70,48 @@ fn is_empty_touches_no_key() {
         guards.remove(0);
     }
     assert!(lock.is_empty());
+}
+
+/// A gateway locks the paths that its clients name. These differ only in the lengths of their segments.
+#[test]
+fn paths_that_a_client_has_chosen() {
+    let path = |number: u32| (0..12).map(move |at| ["", "\0"][(number >> at & 1) as usize]);
+    let paths = (0..1 << 12).filter(|number: &u32| number.count_ones() == 6);
+    // Each lock has its own seed.
+    for _ in 0..8 {
+        let lock = KeyedLock::<Vec<&str>>::new();
+        let guards =
+            Vec::from_iter(paths.clone().map(|it| lock.lock(Vec::from_iter(path(it))).wait()));
+        assert_eq!(lock.len(), guards.len());
+    }
+}
+
+/// Its `Hash` ignores what tells it from others.
+#[derive(Clone, PartialEq, Eq)]
+struct Unhashed(u64);
+
+impl Hash for Unhashed {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
+}
+
+#[test]
+fn readers_and_writers_of_keys_that_all_collide() {
+    let lock = KeyedRwLock::<Unhashed>::new();
+    let writers = Vec::from_iter((0..500).map(|key| lock.write(Unhashed(key)).wait()));
+    assert!((0..500).all(|key| lock.try_read(Unhashed(key)).is_none()));
+    drop(writers);
+    assert!(lock.is_empty());
+}
+
+#[test]
+fn a_lock_that_rejects_a_colliding_key_keeps_the_others() {
+    let lock = KeyedLock::<Unhashed>::new();
+    let mut guards = Vec::new();
+    let lock_many = || (0..500).for_each(|key| guards.push(lock.lock(Unhashed(key)).wait()));
+    let panic = catch_unwind(AssertUnwindSafe(lock_many)).unwrap_err();
+    assert!(panic.downcast_ref::<String>().unwrap().contains("check the `Hash` of the key type"));
+    assert_eq!(lock.len(), guards.len());
+    assert!(guards.iter().all(|guard| lock.try_lock(guard.key().clone()).is_none()));
+    drop(guards);
+    assert!((0..500).all(|key| lock.try_lock(Unhashed(key)).is_some()));
 }
