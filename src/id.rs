@@ -297,6 +297,32 @@ impl fmt::Debug for TableId {
     }
 }
 
+/// Identifies what a snapshot of metrics has counted, so that a reporter can tell a late snapshot from a new source.
+///
+/// It is no metric, so it does not affect whether two snapshots are equal. The default is an unknown source.
+#[derive(Clone, Copy, Default, Eq)]
+#[cfg_attr(not(feature = "metrics"), allow(dead_code))]
+pub(crate) struct SourceId(pub(crate) Option<TableId>);
+
+impl SourceId {
+    /// Returns the id of a source that is not a table.
+    pub(crate) fn mint() -> Self {
+        Self(Some(TableId::mint()))
+    }
+}
+
+impl PartialEq for SourceId {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl fmt::Debug for SourceId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
+    }
+}
+
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod tests {
     use super::*;

@@ -1,5 +1,6 @@
 //! The metrics of a thread pool.
 
+use crate::id::SourceId;
 use crate::monitor::figures::{Figure, Value};
 
 /// A snapshot of a thread pool. Returned by [`Pool::metrics`](crate::Pool::metrics), and exported by
@@ -26,6 +27,8 @@ pub struct PoolMetrics {
     pub rejected: u64,
     /// The total number of closures that never started because their callers had timed out or left.
     pub cancelled: u64,
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(crate) source: SourceId,
 }
 
 impl PoolMetrics {

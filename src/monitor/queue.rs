@@ -2,6 +2,7 @@
 
 use core::time::Duration;
 
+use crate::id::SourceId;
 use crate::monitor::figures::{Figure, Value};
 
 /// A snapshot of a job queue, in process or on PostgreSQL. Returned by the queue's
@@ -28,9 +29,18 @@ pub struct QueueMetrics {
     pub retries: u64,
     /// The total number of times that a job was buried.
     pub dead_letters: u64,
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(crate) source: SourceId,
 }
 
 impl QueueMetrics {
+    /// Returns the metrics of a new, empty queue, for implementing one outside this crate. Keep the value, and update its
+    /// fields. A `Reporter` takes all its copies for snapshots of one queue, and tells them from those of any other.
+    #[must_use]
+    pub fn with_new_source() -> Self {
+        Self { source: SourceId::mint(), ..Self::default() }
+    }
+
     /// Returns each metric with the value of its `state` label.
     pub(crate) fn figures(&self) -> [(Option<&'static str>, Figure<'static>); 9] {
         let figure =

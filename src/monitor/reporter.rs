@@ -1,17 +1,23 @@
 //! Figures for the `metrics` crate.
 
+mod replay;
+
 use std::collections::HashMap;
 
 use ::metrics::{
     Label, Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
 };
 
-use crate::counters::measures::{BOUNDS, BUCKETS};
+use self::replay::Replay;
+use crate::counters::measures::BOUNDS;
+use crate::id::{SourceId, TableId};
 use crate::monitor::figures::{Figure, Value};
-use crate::monitor::histogram::Histogram;
 use crate::monitor::pool::PoolMetrics;
 use crate::monitor::queue::QueueMetrics;
 use crate::monitor::stats::Stats;
+
+/// How many sources a reporter remembers. It cannot tell which of them were dropped.
+const SOURCES_MAX: usize = 1024;
 
 /// An exporter for the [`metrics`](https://docs.rs/metrics) crate. It does nothing in the background, so call
 /// [`report`](Self::report) on each scrape or every few seconds.
@@ -19,14 +25,16 @@ use crate::monitor::stats::Stats;
 /// It uses the metric names of [`Stats::iter`], with the reporter's name as the label `leases`. The manual has
 /// the [exporter settings](crate::docs::metrics#tracing-and-other-exporters) that its Prometheus alerts need.
 ///
-/// Keep one reporter for each name: a new one records all histogram samples again. If you replace the `Leases`, queue
-/// or pool, keep the reporter. If any counter of a snapshot has fallen, it takes all to have restarted from zero, and adds
-/// their new counts. So report the snapshots of one source, in the order in which they were taken. If scrapes share a
-/// reporter through a lock, take each snapshot under that lock. For the same reason, give each `Leases`, table, queue
-/// and pool its own reporter.
+/// Keep one reporter for each name: a new one records all histogram samples again. Each snapshot knows its source, so the
+/// reporter counts everything once, even if scrapes overlap or you replace the `Leases`, queue or pool. Counters and
+/// histograms add up over the sources, of which it remembers the 1,024 that were reported last. Gauges show the snapshot that
+/// was reported last, so to watch those of several sources, give each its own name.
 ///
-/// It replays each histogram sample as its bucket's upper bound, so sums are too high, and busy sessions should use
-/// [`Stats::to_text`].
+/// A snapshot that you build or deserialise has no source. Report such snapshots in order, as a counter that falls between
+/// two of them counts as a restart.
+///
+/// The recorder takes single samples. So the reporter replays each within its bucket, such that they add up to the
+/// histogram's sum. That takes time for each sample, so busy sessions should use [`Stats::to_text`].
 ///
 /// # Example
 ///
@@ -42,25 +50,41 @@ use crate::monitor::stats::Stats;
 #[derive(Debug)]
 #[cfg_attr(docsrs, doc(cfg(feature = "metrics")))]
 pub struct Reporter {
-    leases: String,
-    /// What was reported of each histogram. Its recorder takes single values, so each report adds the new ones.
-    reported: HashMap<&'static str, [u64; BUCKETS]>,
-    /// By name and cause. The recorder ignores a value that is lower than the last.
-    counters: HashMap<(&'static str, Option<&'static str>), Total>,
+    name: String,
+    /// Each counter's sum over all sources.
+    totals: HashMap<Series, u64>,
+    /// By the label that has the reporter's name, and the source if it is known.
+    sources: HashMap<(&'static str, Option<TableId>), Reported>,
+    /// The number of reports so far.
+    reports: u64,
 }
 
-/// The sum of a counter over its restarts.
+/// The name and the cause of a counter.
+type Series = (&'static str, Option<&'static str>);
+
+/// What was reported of one source.
 #[derive(Debug, Default)]
-struct Total {
-    before_restart: u64,
-    latest: u64,
+struct Reported {
+    /// The highest value of each. Snapshots are not atomic, so two that overlap may each be ahead in some counters.
+    counters: HashMap<Series, u64>,
+    histograms: HashMap<&'static str, Replay>,
+    /// The number of its latest report.
+    last_report: u64,
+}
+
+impl Reported {
+    /// Returns whether a figure is a counter that was higher in an earlier report.
+    fn is_ahead_of(&self, figure: &Figure<'_>) -> bool {
+        let highest = self.counters.get(&(figure.name, figure.cause));
+        matches!((figure.value, highest), (Value::Counter(count), Some(highest)) if count < *highest)
+    }
 }
 
 impl Reporter {
     /// Creates a reporter whose metrics have this name as the label `leases`.
     #[must_use]
     pub fn new(leases: impl Into<String>) -> Self {
-        Self { leases: leases.into(), reported: HashMap::new(), counters: HashMap::new() }
+        Self { name: leases.into(), totals: HashMap::new(), sources: HashMap::new(), reports: 0 }
     }
 
     /// Returns the histogram bucket bounds in seconds, for configuring an exporter.
@@ -79,90 +103,71 @@ impl Reporter {
 
     /// Publishes the metrics to the installed recorder.
     pub fn report(&mut self, stats: &Stats) {
-        self.detect_restart(stats.iter().collect());
-        for figure in stats {
-            let mut labels = vec![Label::new("leases", self.leases.clone())];
-            labels.extend(figure.cause.map(|cause| Label::new("cause", cause)));
-            self.set(figure, labels);
-        }
+        let figures = Vec::from_iter(stats.iter().map(|figure| (None, figure)));
+        self.publish("leases", stats.source, &figures);
     }
 
     /// Publishes the metrics of a job queue, with this reporter's name as the label `queue`.
     pub fn report_queue(&mut self, metrics: &QueueMetrics) {
-        self.report_by_state("queue", &metrics.figures());
+        self.publish("queue", metrics.source, &metrics.figures());
     }
 
     /// Publishes the metrics of a thread pool, with this reporter's name as the label `pool`.
-    ///
-    /// Use one reporter for each pool. A shared one mistakes the lower counts of another pool for a restart, and so counts
-    /// the same closures again on each scrape.
     pub fn report_pool(&mut self, metrics: &PoolMetrics) {
-        self.report_by_state("pool", &metrics.figures());
+        self.publish("pool", metrics.source, &metrics.figures());
     }
 
     /// Publishes figures that may have a `state`, with this reporter's name as `label`.
-    fn report_by_state(
+    fn publish(
         &mut self,
         label: &'static str,
+        SourceId(source): SourceId,
         figures: &[(Option<&'static str>, Figure<'_>)],
     ) {
-        self.detect_restart(figures.iter().map(|&(_, figure)| figure).collect());
-        for &(state, figure) in figures {
-            let mut labels = vec![Label::new(label, self.leases.clone())];
+        if !self.sources.contains_key(&(label, source)) {
+            self.make_room();
+        }
+        let reported = self.sources.entry((label, source)).or_default();
+
+        // A known source has a lower counter only in a late snapshot. An unknown one may have been replaced.
+        if source.is_none() && figures.iter().any(|(_, figure)| reported.is_ahead_of(figure)) {
+            *reported = Reported::default();
+        }
+        self.reports += 1;
+        reported.last_report = self.reports;
+
+        for &(state, Figure { name, cause, unit, description, value }) in figures {
+            let mut labels = vec![Label::new(label, self.name.clone())];
+            labels.extend(cause.map(|cause| Label::new("cause", cause)));
             labels.extend(state.map(|state| Label::new("state", state)));
-            self.set(figure, labels);
-        }
-    }
-
-    /// Restarts all counters and histograms of a snapshot if one of its counters has fallen.
-    fn detect_restart(&mut self, snapshot: Vec<Figure<'_>>) {
-        let has_fallen = |figure: &Figure<'_>| {
-            let total = self.counters.get(&(figure.name, figure.cause));
-            matches!((figure.value, total), (Value::Counter(count), Some(total)) if count < total.latest)
-        };
-        if !snapshot.iter().any(has_fallen) {
-            return;
-        }
-        for figure in snapshot {
-            self.reported.remove(figure.name);
-            if let Some(total) = self.counters.get_mut(&(figure.name, figure.cause)) {
-                total.before_restart = total.before_restart.saturating_add(total.latest);
-                total.latest = 0;
+            let unit = if unit == "s" { Unit::Seconds } else { Unit::Count };
+            match value {
+                Value::Counter(count) => {
+                    describe_counter!(name, unit, description);
+                    let highest = reported.counters.entry((name, cause)).or_default();
+                    let total = self.totals.entry((name, cause)).or_default();
+                    *total = total.saturating_add(count.saturating_sub(*highest));
+                    *highest = count.max(*highest);
+                    counter!(name, labels).absolute(*total);
+                }
+                Value::Gauge(now) => {
+                    describe_gauge!(name, unit, description);
+                    gauge!(name, labels).set(now);
+                }
+                Value::Histogram(durations) => {
+                    describe_histogram!(name, unit, description);
+                    let replay = reported.histograms.entry(name).or_default();
+                    replay.record_new(durations, &histogram!(name, labels));
+                }
             }
         }
     }
 
-    fn set(&mut self, figure: Figure<'_>, labels: Vec<Label>) {
-        let Figure { name, description, .. } = figure;
-        let unit = if figure.unit == "s" { Unit::Seconds } else { Unit::Count };
-        match figure.value {
-            Value::Counter(count) => {
-                describe_counter!(name, unit, description);
-                let total = self.counters.entry((name, figure.cause)).or_default();
-                total.latest = count;
-                counter!(name, labels).absolute(total.before_restart.saturating_add(count));
-            }
-            Value::Gauge(now) => {
-                describe_gauge!(name, unit, description);
-                gauge!(name, labels).set(now);
-            }
-            Value::Histogram(durations) => {
-                describe_histogram!(name, unit, description);
-                self.add(name, labels, durations);
-            }
-        }
-    }
-
-    /// Records each duration that is new by the upper bound of its bucket.
-    fn add(&mut self, name: &'static str, labels: Vec<Label>, durations: &Histogram) {
-        let histogram = histogram!(name, labels);
-        let reported = self.reported.entry(name).or_insert([0; BUCKETS]);
-        // Those beyond the last bound are recorded by the next one.
-        let bounds = Self::buckets().into_iter().chain([10_000.0]);
-        for ((bound, count), reported) in bounds.zip(durations.counts()).zip(reported) {
-            let new = count.saturating_sub(*reported);
-            histogram.record_many(bound, usize::try_from(new).unwrap_or(usize::MAX));
-            *reported = count;
+    /// Forgets the source that was reported longest ago, if there is no room for another.
+    fn make_room(&mut self) {
+        if self.sources.len() >= SOURCES_MAX {
+            let oldest = self.sources.values().map(|it| it.last_report).min();
+            self.sources.retain(|_, it| Some(it.last_report) != oldest);
         }
     }
 }

@@ -5,6 +5,7 @@ use core::time::Duration;
 use crate::clock::TickRate;
 use crate::counters::measures::Measure;
 use crate::counters::stripes::{Counter, Stripes};
+use crate::id::SourceId;
 use crate::monitor::histogram::Histogram;
 
 /// The metrics of a set of leases: counters, gauges and latency histograms. Returned by
@@ -82,10 +83,12 @@ pub struct Stats {
     pub unreachable: u64,
     /// Requests to a remote backend that failed or timed out. This rises before the first lease is lost to an outage.
     pub unanswered: u64,
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(crate) source: SourceId,
 }
 
 impl Stats {
-    /// Returns the metrics of two disjoint sets of leases together.
+    /// Returns the metrics of two disjoint sets of leases together, with the source of the first.
     pub(crate) fn plus(&self, other: &Self) -> Self {
         Self {
             grants: self.grants + other.grants,
@@ -109,6 +112,7 @@ impl Stats {
             renewal_remaining: self.renewal_remaining.plus(&other.renewal_remaining),
             unreachable: self.unreachable + other.unreachable,
             unanswered: self.unanswered + other.unanswered,
+            source: self.source,
         }
     }
 

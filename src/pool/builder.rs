@@ -11,6 +11,7 @@ use super::state::{Phase, Shared, State};
 use super::supervision::supervise;
 use super::worker::hire;
 use crate::clock::StdClock;
+use crate::id::SourceId;
 use crate::leases::Leases;
 use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
@@ -147,6 +148,7 @@ impl Builder {
             #[cfg(feature = "tokio")]
             paused: super::paused::PausedClock::new(&shared.clock),
             shared,
+            source: SourceId::mint(),
         };
         Ok(Pool { owner: Arc::new(owner), validity })
     }

@@ -10,6 +10,7 @@ use super::run::{Run, Submitted};
 use super::state::{Duty, Shared};
 use super::task::{Notice, Slot, Task};
 use super::work::Work;
+use crate::id::SourceId;
 use crate::leases::Reply;
 use crate::monitor::pool::PoolMetrics;
 use crate::sync::std_arc::Arc;
@@ -89,6 +90,7 @@ pub struct Pool {
 /// Closes the pool when no handle is left that could submit a closure.
 pub(super) struct Owner {
     pub(super) shared: Arc<Shared>,
+    pub(super) source: SourceId,
     #[cfg(feature = "tokio")]
     pub(super) paused: Option<super::paused::PausedClock>,
 }
@@ -247,6 +249,7 @@ impl Pool {
             hangs: state.failures.hangs,
             rejected: state.failures.rejected,
             cancelled: state.failures.cancelled,
+            source: self.owner.source,
         }
     }
 

@@ -51,11 +51,11 @@ fn assert_has_series_of(page: &str, text: &str) {
     assert!(checked > 5, "the page's metrics are not found");
 }
 
-/// Returns the value of each series, with bucket bounds in one spelling. A reporter's sums are only estimates.
+/// Returns the value of each series to six decimals, with bucket bounds in one spelling.
 pub(crate) fn values(text: &str) -> BTreeMap<String, f64> {
-    let exact = samples(text).filter(|line| !line.contains("_sum{"));
-    let pairs = exact.map(|line| line.rsplit_once(' ').unwrap());
-    pairs.map(|(name, value)| (name.replace(".0\"", "\""), value.parse().unwrap())).collect()
+    let round = |value: &str| (value.parse::<f64>().unwrap() * 1e6).round() / 1e6;
+    let pairs = samples(text).map(|line| line.rsplit_once(' ').unwrap());
+    pairs.map(|(name, value)| (name.replace(".0\"", "\""), round(value))).collect()
 }
 
 /// Causes a late renewal, a hand-over and an overrun.

@@ -2,6 +2,7 @@
 
 use super::tenure::{RemoteTenure, Stage};
 use crate::clock::TickRate;
+use crate::id::SourceId;
 use crate::leases::common::error::Cause;
 use crate::monitor::stats::Stats;
 
@@ -13,7 +14,7 @@ pub(super) struct Metrics {
 
 impl Metrics {
     pub(super) fn new(rate: TickRate) -> Self {
-        Self { stats: Stats::default(), rate }
+        Self { stats: Stats { source: SourceId::mint(), ..Stats::default() }, rate }
     }
 
     /// Counts a request that the grantor has queued, once however often it says so.

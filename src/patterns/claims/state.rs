@@ -153,7 +153,7 @@ impl<K: Key, T> State<K, T> {
             #[cfg(feature = "tracing")]
             unlogged: Vec::new(),
             timer: Timer::default(),
-            totals: QueueMetrics::default(),
+            totals: QueueMetrics::with_new_source(),
             requests_since_yield: 0,
             yield_at: u64::MAX,
             rate,

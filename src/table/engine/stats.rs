@@ -5,6 +5,7 @@ use core::ops::ControlFlow;
 use core::time::Duration;
 
 use crate::clock::Clock;
+use crate::id::SourceId;
 use crate::key::Key;
 use crate::monitor::stats::Stats;
 use crate::table::engine::state::Engine;
@@ -15,6 +16,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     pub(crate) fn read_stats(&self) -> Stats {
         Stats {
             waiting: self.shards.iter().map(|shard| shard.queues.lock().len() as u64).sum(),
+            source: SourceId(Some(self.id)),
             ..Stats::read(&self.stripes, self.rate)
         }
     }
