@@ -47,3 +47,13 @@ fn the_page_on_actors_quotes_its_examples() {
     assert_none(misquoted(page, &[crawler, chat].concat()));
     assert!(!misquoted(page, include_str!("../../examples/actors.rs")).is_empty());
 }
+
+#[test]
+fn the_readme_of_actors_quotes_the_wallets() {
+    let readme = include_str!("../../actors/README.md");
+    let section = readme.split("\n## ").find(|it| it.contains("push_in")).unwrap();
+    let node = include_str!("../../grantors/postgres/examples/wallets/node.rs");
+    let wallet = include_str!("../../grantors/postgres/examples/wallets/wallet.rs");
+    assert_none(misquoted(section, &[node, wallet].concat()));
+    assert!(!misquoted(section, node).is_empty());
+}
