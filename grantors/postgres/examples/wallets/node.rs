@@ -38,7 +38,7 @@ static FORWARDS: Semaphore = Semaphore::const_new(MAX_CONNECTIONS / 2);
 /// Serves until a signal stops it. The other processes must be able to reach `address`.
 pub(super) async fn run(url: &str, address: &str, promise: Duration) -> Result<(), Fatal> {
     let timing = Timing::new(promise)?;
-    let leases = connect(url).name_space("wallets").timing(timing).migrate().await?;
+    let leases = connect(url).timing(timing).migrate().await?;
     let jobs = connect(url).name_space("wallet jobs").timing(timing).claims().await?;
     let wallets = Actors::<Wallet>::builder("wallets", TERM)
         .distributed(leases.clone(), address)

@@ -2,6 +2,7 @@
 //! and fail without.
 #![allow(clippy::too_many_lines, reason = "an exchange with the server reads best in one piece")]
 
+mod actors;
 mod cancelled;
 mod claims;
 mod cluster;

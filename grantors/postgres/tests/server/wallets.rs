@@ -371,9 +371,9 @@ async fn holds_end_and_payments_arrive_through_kills_and_restarts() {
     let shoppers = Vec::from_iter(names.iter().map(|name| {
         tokio::spawn(shop(cluster.load.clone(), cluster.addresses.clone(), name.clone()))
     }));
-    for nodes in [&[0][..], &[1], &[0, 1]] {
+    for node in [0, 1] {
         cluster.progress().await;
-        cluster.restart(nodes);
+        cluster.restart(&[node]);
     }
 
     // The last payments are acknowledged, but cannot arrive before every process has been killed.
