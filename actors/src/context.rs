@@ -33,18 +33,28 @@ struct State<A: Actor> {
     plan: Plan,
 }
 
-/// What the steps of an instance have asked for.
+/// What happens to an instance after its step.
 #[derive(Clone, Copy)]
 pub(crate) struct Plan {
     pub(crate) timer: Option<Instant>,
     pub(crate) wants_stop: bool,
+    pub(crate) then: Then,
+}
+
+/// What is expected to follow a step, and so how its lease is left.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Then {
+    /// A message was waiting behind it. The lease keeps its term, which is cheaper than a rest.
+    Continue,
+    /// The instance may be parked.
+    Rest,
 }
 
 impl<A: Actor> Context<A> {
     /// Creates the context of an instance that inherits `timer`.
     pub(crate) fn new(actors: Actors<A>, lease: Lease<A::Key>, timer: Option<Instant>) -> Self {
         let watch = lease.watch();
-        let plan = Plan { timer, wants_stop: false };
+        let plan = Plan { timer, wants_stop: false, then: Then::Rest };
         let state = State { lease, waits: Vec::new(), is_stopping: false, plan };
         Self { actors, watch, state: Mutex::new(state) }
     }
@@ -171,8 +181,11 @@ impl<A: Actor> Context<A> {
     }
 
     /// Starts the term of a step.
-    pub(crate) fn begin_step(&mut self) -> Result<(), Lost> {
-        self.state.get_mut().lease.renew()?;
+    #[inline]
+    pub(crate) fn begin_step(&mut self, then: Then) -> Result<(), Lost> {
+        let state = self.state.get_mut();
+        state.plan.then = then;
+        state.lease.renew()?;
         Ok(())
     }
 
@@ -186,11 +199,20 @@ impl<A: Actor> Context<A> {
     }
 
     /// Checks the lease after a step, and keeps it until the next one.
+    #[inline]
     pub(crate) fn end_step(&mut self) -> Result<(), Lost> {
         let state = self.state.get_mut();
         // A wait that was leaked must not extend later steps.
         state.waits.clear();
-        state.lease.renew_for(self.actors.set.settings.rest_limit())?;
+        match state.plan.then {
+            Then::Continue => self.begin_step(Then::Continue),
+            Then::Rest => self.rest(),
+        }
+    }
+
+    /// Keeps the lease while the instance is parked.
+    pub(crate) fn rest(&mut self) -> Result<(), Lost> {
+        self.state.get_mut().lease.renew_for(self.actors.set.settings.rest_limit())?;
         Ok(())
     }
 

@@ -36,11 +36,16 @@ impl<'a> Alarm<'a> {
         Self { sleep, is_set: false }
     }
 
+    #[inline]
     pub(crate) fn set(&mut self, due: Instant, cx: &mut task::Context<'_>) {
         // An alarm that is too early stays until it fires. So most messages move no timer.
         if self.is_set && !self.sleep.is_elapsed() && self.sleep.deadline() <= due {
             return;
         }
+        self.reset(due, cx);
+    }
+
+    fn reset(&mut self, due: Instant, cx: &mut task::Context<'_>) {
         self.is_set = true;
         self.sleep.as_mut().reset(due.min(deadline(YEAR)));
         // Without a budget, tokio would defer the task while its mailbox is idle, so nothing could reschedule it.
@@ -63,6 +68,7 @@ pub(crate) fn suspend(mut arrange: impl FnMut(&mut task::Context<'_>)) -> impl F
 }
 
 /// Spends a unit of the task's budget, and yields if none is left.
+#[inline]
 pub(crate) fn poll_budget(cx: &mut task::Context<'_>) -> Poll<()> {
     let Poll::Ready(budget) = coop::poll_proceed(cx) else {
         // tokio would defer the task to this worker, which may block next. A task that wakes itself can be stolen.

@@ -1,6 +1,5 @@
 //! The part of a mailbox that belongs to one instance, and is replaced when that ends.
 
-use std::mem;
 use std::task::Waker;
 
 use leasehold::Token;
@@ -15,7 +14,11 @@ use crate::slots::Ticket;
 use crate::watchdog::Stamp;
 
 pub(crate) struct Activation<A: Actor> {
-    pub(crate) status: Status<A>,
+    pub(crate) status: Status,
+    /// The instance, if it has started and is `Idle` or `Scheduled`.
+    pub(crate) parked: Option<Box<Instance<A>>>,
+    /// Dropping this ends a `Backoff`.
+    pub(crate) interrupt: Option<oneshot::Sender<()>>,
     /// What a failure would be blamed on.
     pub(crate) step: Step,
     /// The instance has neither begun a message nor been idle.
@@ -47,25 +50,19 @@ pub(crate) enum Turn {
 }
 
 /// The [states](super#states) of a mailbox.
-pub(crate) enum Status<A: Actor> {
+#[derive(Clone, Copy)]
+pub(crate) enum Status {
     /// The instance has no slot yet, and so no task. It has a ticket once it has evicted another one.
     /// A removed mailbox stays in this state.
     Queued(Option<Ticket>),
     /// A task waits before it starts a successor.
-    Backoff {
-        /// Dropping this ends the wait.
-        _interrupt: oneshot::Sender<()>,
-    },
+    Backoff,
     /// A task was spawned or woken, and has not run yet.
-    Scheduled {
-        since: Stamp,
-        /// `None` before the start.
-        parked: Option<Box<Instance<A>>>,
-    },
+    Scheduled { since: Stamp },
     /// A task has the instance, or starts it.
     Running,
     /// The instance has no work.
-    Idle { parked: Box<Instance<A>> },
+    Idle,
 }
 
 /// An actor and its lease.
@@ -79,6 +76,8 @@ impl<A: Actor> Activation<A> {
     pub(crate) fn new() -> Self {
         Self {
             status: Status::Queued(None),
+            parked: None,
+            interrupt: None,
             step: Step::Start,
             is_fresh: true,
             turn: Turn::Message,
@@ -95,24 +94,22 @@ impl<A: Actor> Activation<A> {
     }
 
     pub(crate) fn is_in_backoff(&self) -> bool {
-        matches!(self.status, Status::Backoff { .. })
+        matches!(self.status, Status::Backoff)
     }
 
     /// Returns whether a new task may claim the mailbox.
     pub(crate) fn is_claimable(&self) -> bool {
-        matches!(self.status, Status::Scheduled { .. } | Status::Backoff { .. })
+        matches!(self.status, Status::Scheduled { .. } | Status::Backoff)
     }
 
-    pub(crate) fn is_parked(&self) -> bool {
-        matches!(self.status, Status::Idle { .. } | Status::Scheduled { parked: Some(_), .. })
+    pub(crate) fn park(&mut self, instance: Box<Instance<A>>, status: Status) {
+        self.status = status;
+        self.parked = Some(instance);
     }
 
     /// Makes the mailbox `Running`, and returns the instance if it was parked.
     pub(crate) fn unpark(&mut self) -> Option<Box<Instance<A>>> {
-        match mem::replace(&mut self.status, Status::Running) {
-            Status::Scheduled { parked, .. } => parked,
-            Status::Idle { parked } => Some(parked),
-            Status::Queued(_) | Status::Backoff { .. } | Status::Running => None,
-        }
+        self.status = Status::Running;
+        self.parked.take()
     }
 }

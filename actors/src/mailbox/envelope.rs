@@ -3,13 +3,16 @@
 //! The thread that takes an envelope out of its inbox decides its fate: it delivers, rejects or withdraws it. The message
 //! stays in the envelope until its handler begins, so the caller can take it back after any rejection.
 
+use std::future::poll_fn;
+use std::mem;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use tracing::{Instrument, Span};
+use tracing::Span;
 
 use super::Epoch;
 use super::activation::Instance;
@@ -29,16 +32,21 @@ pub(crate) enum Kind {
 
 impl Kind {
     /// Returns the span for the handler of a message that is sent now.
+    #[inline]
     fn span(self) -> Span {
         let sender = Span::current();
         if self != Self::Send || sender.is_none() {
             return sender;
         }
-        // A child would keep the sender's span alive, and a chain of one-way messages would nest without a bound.
-        let own = tracing::info_span!(target: "leasehold_actors", parent: None, "send");
-        own.follows_from(&sender);
-        own
+        span_following(&sender)
     }
+}
+
+/// Returns a new root span. A child would keep its cause alive, and a chain of one-way messages would nest without a bound.
+fn span_following(cause: &Span) -> Span {
+    let span = tracing::info_span!(target: "leasehold_actors", parent: None, "send");
+    span.follows_from(cause);
+    span
 }
 
 pub(crate) struct Envelope<M, R> {
@@ -65,14 +73,12 @@ enum Outcome<R> {
 }
 
 impl<R> Outcome<R> {
-    fn take(&mut self) -> Option<Result<R, CallError>> {
-        if matches!(self, Self::Pending(_)) {
-            return None;
-        }
-        let Self::Ready(result) = std::mem::replace(self, Self::Taken) else {
+    /// Takes the result of a call that is no longer pending.
+    fn take(&mut self) -> Result<R, CallError> {
+        let Self::Ready(result) = mem::replace(self, Self::Taken) else {
             panic!("a call was polled after it had completed");
         };
-        Some(result)
+        result
     }
 }
 
@@ -86,6 +92,7 @@ enum Opened<M> {
 }
 
 impl<M, R> Envelope<M, R> {
+    #[inline]
     pub(crate) fn new(kind: Kind, message: M) -> Arc<Self> {
         let state = State {
             message: Some(message),
@@ -105,20 +112,20 @@ impl<M, R> Envelope<M, R> {
         self.state.lock().message.take()
     }
 
+    #[inline]
     pub(crate) fn poll_outcome(this: &mut Arc<Self>, caller: &Waker) -> Poll<Result<R, CallError>> {
         // The actor has usually dropped a complete envelope before the caller runs, which then needs no lock.
         if Arc::strong_count(this) == 1 {
-            if let Some(result) =
-                Arc::get_mut(this).and_then(|it| it.state.get_mut().outcome.take())
-            {
-                return Poll::Ready(result);
+            let outcome = Arc::get_mut(this).map(|it| &mut it.state.get_mut().outcome);
+            if let Some(outcome @ Outcome::Ready(_)) = outcome {
+                return Poll::Ready(outcome.take());
             }
         }
         let mut state = this.state.lock();
-        if let Some(result) = state.outcome.take() {
-            return Poll::Ready(result);
-        }
-        let former = std::mem::replace(&mut state.outcome, Outcome::Pending(Some(caller.clone())));
+        let Outcome::Pending(waker) = &mut state.outcome else {
+            return Poll::Ready(state.outcome.take());
+        };
+        let former = waker.replace(caller.clone());
         // The former waker may own a task, so drop it outside the lock.
         drop(state);
         drop(former);
@@ -196,7 +203,9 @@ impl<A: Handler<M>, M: Send + 'static> AnyEnvelope<A> for Envelope<M, A::Reply> 
             let Instance { actor, cx } = &mut *instance;
             let result = match self.open(epoch, &cx.actors().set.counters) {
                 Opened::Message(message) => {
-                    let reply = actor.handle(cx, message).instrument(self.span.clone()).await?;
+                    let mut handler = pin!(actor.handle(cx, message));
+                    let reply =
+                        poll_fn(|cx| self.span.in_scope(|| handler.as_mut().poll(cx))).await?;
                     // The reply to a one-way message is dropped within the term, in case its destructor hangs.
                     (self.kind != Kind::Send).then_some(Ok(reply))
                 }

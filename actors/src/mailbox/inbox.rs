@@ -73,6 +73,7 @@ impl<A: Actor> Inbox<A> {
     }
 
     /// Removes the message at `index`. Every message leaves through this, so that the positions stay right.
+    #[inline]
     pub(crate) fn remove(&mut self, index: usize) -> Option<SharedEnvelope<A>> {
         let envelope = match index {
             0 => mem::replace(&mut self.first, self.rest.pop_front()),

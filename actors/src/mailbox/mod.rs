@@ -126,7 +126,7 @@ pub(crate) enum Action {
     None,
     /// Spawn a task, which tries to claim the mailbox in this epoch.
     Spawn(Epoch),
-    /// Spawn such a task, which first awaits this backoff.
+    /// Spawn such a task, which first awaits this: a backoff, or its turn behind a backlog.
     SpawnAfter(Epoch, BoxFuture<'static, ()>),
 }
 
@@ -159,31 +159,36 @@ impl<A: Actor> State<A> {
 
     /// Schedules the start of an instance that has got its slot.
     pub(crate) fn schedule_start(&mut self, watchdog: &Watchdog) -> Action {
-        self.activation.status = Status::Scheduled { since: watchdog.stamp(), parked: None };
-        Action::Spawn(self.epoch)
+        self.activation.status = Status::Scheduled { since: watchdog.stamp() };
+        match watchdog.wait_for_backlog() {
+            Some(turn) => Action::SpawnAfter(self.epoch, turn),
+            None => Action::Spawn(self.epoch),
+        }
     }
 
     /// Schedules the start of a successor after `delay`.
     pub(crate) fn back_off(&mut self, delay: Duration) -> Action {
         let (sender, interrupt) = oneshot::channel();
-        self.activation.status = Status::Backoff { _interrupt: sender };
+        self.activation.status = Status::Backoff;
+        self.activation.interrupt = Some(sender);
         Action::SpawnAfter(self.epoch, Box::pin(async move { _ = timeout(delay, interrupt).await }))
     }
 
     /// Makes the instance notice new work, and ends a backoff. If it has been scheduled for a term, this reschedules it.
+    #[inline]
     pub(crate) fn wake(&mut self, watchdog: &Watchdog) -> Action {
         let activation = &mut self.activation;
         match activation.status {
-            Status::Idle { .. } => {
-                let parked = activation.unpark();
-                activation.status = Status::Scheduled { since: watchdog.stamp(), parked };
+            Status::Idle => {
+                activation.status = Status::Scheduled { since: watchdog.stamp() };
                 // This is tokio's waker, which runs no code of the user. So it needs no clone to leave the lock.
                 activation.task.as_ref().expect("a task has parked it").waker.wake_by_ref();
             }
-            Status::Backoff { .. } => {
-                activation.status = Status::Scheduled { since: watchdog.stamp(), parked: None };
+            Status::Backoff => {
+                activation.status = Status::Scheduled { since: watchdog.stamp() };
+                activation.interrupt = None;
             }
-            Status::Scheduled { since, .. } if watchdog.is_a_term_old(since) => {
+            Status::Scheduled { since } if watchdog.is_a_term_old(since) => {
                 return self.reschedule(watchdog);
             }
             // The task checks for work when it runs, and after each step.
@@ -202,7 +207,7 @@ impl<A: Actor> State<A> {
 
     /// Asks for a second task if the mailbox is scheduled, as the first may be stuck behind a blocked worker.
     pub(crate) fn reschedule(&mut self, watchdog: &Watchdog) -> Action {
-        let Status::Scheduled { since, .. } = &mut self.activation.status else {
+        let Status::Scheduled { since } = &mut self.activation.status else {
             return Action::None;
         };
         *since = watchdog.stamp();
@@ -212,7 +217,7 @@ impl<A: Actor> State<A> {
     /// Returns whether the instance is idle, and has no timer that an eviction would end.
     pub(crate) fn is_evictable(&self) -> bool {
         let has_work = self.inbox.has_message() || self.timer.is_some() || self.will_stop();
-        self.activation.is_parked() && !has_work
+        self.activation.parked.is_some() && !has_work
     }
 
     /// Tells an evictable instance to stop, and to leave its slot to the waiter with this ticket.

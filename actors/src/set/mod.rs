@@ -107,11 +107,12 @@ impl<A: Actor> Set<A> {
     }
 
     /// Carries out what a transition of the mailbox has asked for. The caller holds no lock.
+    #[inline]
     pub(crate) fn perform(self: &Arc<Self>, mailbox: &Arc<Mailbox<A>>, action: Action) {
         match action {
             Action::None => {}
             Action::Spawn(epoch) => Task::spawn(self, mailbox, epoch, None),
-            Action::SpawnAfter(epoch, backoff) => Task::spawn(self, mailbox, epoch, Some(backoff)),
+            Action::SpawnAfter(epoch, delay) => Task::spawn(self, mailbox, epoch, Some(delay)),
         }
     }
 

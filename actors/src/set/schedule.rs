@@ -1,16 +1,19 @@
 //! What happens to a mailbox between two steps: the last one is recorded, and the next one chosen or the instance parked.
 
+use std::future::poll_fn;
+use std::task::Poll;
 use std::time::Duration;
 
-use tokio::task::coop;
 use tokio::time::Instant;
 
 use super::Set;
 use crate::actor::{Actor, StopReason};
+use crate::context::Then;
 use crate::failure::Step;
 use crate::mailbox::State;
 use crate::mailbox::activation::{Instance, Status, Turn};
 use crate::mailbox::envelope::SharedEnvelope;
+use crate::time::poll_budget;
 
 /// A task yields between two steps once it has run for this long. tokio's budget allows 128 steps however long they take,
 /// and a busy worker polls its timers and sockets only after 61 tasks.
@@ -33,25 +36,28 @@ pub(super) enum Rest<A: Actor> {
     Idle(Instant),
 }
 
-/// For how long a task has run without yielding.
+/// For how long a task may run without yielding.
 #[derive(Default)]
 pub(super) struct TimeSlice {
     /// `None` until a step has ended with more work waiting, so that a single message costs no clock read here.
-    start: Option<Instant>,
+    end: Option<Instant>,
 }
 
 impl TimeSlice {
     pub(super) fn starting_now() -> Self {
-        Self { start: Some(Instant::now()) }
+        Self { end: Some(Instant::now() + TIME_SLICE) }
     }
 
-    pub(super) fn is_over(&mut self, now: Instant) -> bool {
-        now - *self.start.get_or_insert(now) >= TIME_SLICE || !coop::has_budget_remaining()
+    /// Spends a unit of tokio's budget on a step that has ended at `now`. Returns whether the task must yield.
+    pub(super) fn spend(&mut self, now: Instant) -> impl Future<Output = bool> {
+        let is_over = now >= *self.end.get_or_insert_with(|| now + TIME_SLICE);
+        poll_fn(move |cx| Poll::Ready(is_over || poll_budget(cx).is_pending()))
     }
 }
 
 impl<A: Actor> Set<A> {
     /// Records that a step has succeeded at `now`, and parks the instance unless it has more work.
+    #[inline]
     pub(super) fn finish_step(
         &self,
         state: &mut State<A>,
@@ -80,13 +86,16 @@ impl<A: Actor> Set<A> {
         }
 
         // 3. Continue, or park.
-        if state.inbox.has_message() || state.will_stop() || self.is_closed() {
+        let has_work = state.inbox.has_message() || state.will_stop() || self.is_closed();
+        // A lease that has kept its term must not be parked, even if the expected message was withdrawn.
+        if has_work || plan.then == Then::Continue {
             return Rest::Busy(instance, now);
         }
         self.park_until_due(state, instance, now)
     }
 
     /// Parks an instance without messages, unless its timer or idle timeout is due.
+    #[inline]
     pub(super) fn park_until_due(
         &self,
         state: &mut State<A>,
@@ -101,11 +110,12 @@ impl<A: Actor> Set<A> {
             due = due.min(now + period);
         }
         state.activation.is_fresh = false;
-        state.activation.status = Status::Idle { parked: instance };
+        state.activation.park(instance, Status::Idle);
         Rest::Idle(due)
     }
 
-    /// Chooses the next step, and records it in the mailbox. Returns `None` if the task was woken for nothing.
+    /// Chooses the next step, and records it in the mailbox. Returns `None` if nothing is due.
+    #[inline]
     pub(super) fn choose(&self, state: &mut State<A>) -> Option<Work<A>> {
         if let Some(reason) = self.reason_to_stop(state) {
             state.activation.step = Step::Stop;
@@ -124,9 +134,10 @@ impl<A: Actor> Set<A> {
             state.activation.current = Some(envelope.clone());
             return Some(Work::Message(envelope));
         }
-        self.settings.is_distributed().then_some(Work::Heartbeat)
+        None
     }
 
+    #[inline]
     fn reason_to_stop(&self, state: &State<A>) -> Option<StopReason> {
         let has_message = state.inbox.has_message();
         let is_stop_next = state.inbox.is_stop_next();

@@ -12,7 +12,7 @@ use futures_util::future::{BoxFuture, Either, select};
 use leasehold::{AcquireError, Lease, Lost};
 use parking_lot::MutexGuard;
 use tokio::sync::oneshot;
-use tokio::task::{AbortHandle, coop};
+use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
 
 use super::Set;
@@ -20,10 +20,10 @@ use super::handover::End;
 use super::schedule::{Rest, TimeSlice, Work};
 use crate::actor::{Actor, StopReason};
 use crate::actors::Actors;
-use crate::context::Context;
+use crate::context::{Context, Then};
 use crate::failure::{FailureKind, Fatal, Step};
 use crate::mailbox::activation::{Instance, Status, TaskHandle};
-use crate::mailbox::envelope::{Kind, SharedEnvelope};
+use crate::mailbox::envelope::SharedEnvelope;
 use crate::mailbox::{Epoch, Mailbox, State};
 use crate::panics::{contain, into_message};
 use crate::time::{Alarm, suspend};
@@ -49,20 +49,27 @@ enum Exit {
     End(End),
 }
 
+/// What a task does once it has looked at its mailbox.
+enum Next<A: Actor> {
+    Step(Box<Instance<A>>, Work<A>),
+    /// It was woken for nothing.
+    Rest(Rest<A>),
+}
+
 impl<A: Actor> Task<A> {
-    /// Spawns a task that awaits the backoff, if there is one, and then claims the mailbox in `epoch`.
+    /// Spawns a task that awaits the delay, if there is one, and then claims the mailbox in `epoch`.
     pub(super) fn spawn(
         set: &Arc<Set<A>>,
         mailbox: &Arc<Mailbox<A>>,
         epoch: Epoch,
-        backoff: Option<BoxFuture<'static, ()>>,
+        delay: Option<BoxFuture<'static, ()>>,
     ) {
         let mut task = Self { set: set.clone(), mailbox: mailbox.clone(), epoch: Some(epoch) };
         // Only the task knows whether it wins the mailbox, so it stores its own handle.
         let (sender, own_handle) = oneshot::channel::<AbortHandle>();
         let spawned = set.runtime.spawn(async move {
-            if let Some(backoff) = backoff {
-                backoff.await;
+            if let Some(delay) = delay {
+                delay.await;
             }
             let Ok(abort) = own_handle.await else { return };
             let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
@@ -116,33 +123,29 @@ impl<A: Actor> Task<A> {
                     slice = TimeSlice::default();
                     None
                 }
-                Rest::Busy(instance, now) if slice.is_over(now) => {
-                    self.park_as_scheduled(instance)?;
-                    // `yield_now` would defer the task to this worker, which may block next. This way it can be stolen.
-                    suspend(|cx| cx.waker().wake_by_ref()).await;
-                    slice = TimeSlice::starting_now();
-                    None
-                }
-                Rest::Busy(instance, _) => {
-                    coop::consume_budget().await;
-                    Some(instance)
+                Rest::Busy(instance, now) => {
+                    if slice.spend(now).await {
+                        self.park_as_scheduled(instance)?;
+                        // `yield_now` would defer the task to this worker, which may block next. This way it can be stolen.
+                        suspend(|cx| cx.waker().wake_by_ref()).await;
+                        slice = TimeSlice::starting_now();
+                        None
+                    } else {
+                        Some(instance)
+                    }
                 }
             };
 
-            // 2. Choose the next step.
-            let (mut instance, work) = {
-                let mut state = self.lock()?;
-                let parked = state.activation.unpark();
-                let instance = kept.or(parked).expect("an instance is kept or parked");
-                let Some(work) = self.set.choose(&mut state) else {
-                    rest = self.set.park_until_due(&mut state, instance, Instant::now());
+            // 2. Choose the next step, and give it a whole term.
+            let (mut instance, work) = match self.begin_step(kept)? {
+                Next::Step(instance, work) => (instance, work),
+                Next::Rest(again) => {
+                    rest = again;
                     continue;
-                };
-                (instance, work)
+                }
             };
 
-            // 3. Give it a whole term, and run it.
-            self.begin_step(&mut instance)?;
+            // 3. Run it.
             rest = match work {
                 Work::Message(envelope) => {
                     let mut finished = Err(Exit::Replaced);
@@ -161,22 +164,46 @@ impl<A: Actor> Task<A> {
         }
     }
 
-    /// Starts the term of the step that was chosen. If the lease is lost, that step is not to blame.
-    fn begin_step(&self, instance: &mut Instance<A>) -> Result<(), Exit> {
-        let Err(lost) = instance.cx.begin_step() else { return Ok(()) };
-        self.lock()?.activation.step = Step::Waiting;
-        Err(lost.into())
+    /// Chooses the next step of the instance that the task has kept, or else of the parked one, and starts its term.
+    #[inline]
+    fn begin_step(&self, kept: Option<Box<Instance<A>>>) -> Result<Next<A>, Exit> {
+        let mut state = self.lock()?;
+        let needs_renewal = kept.is_some() || self.set.settings.is_distributed();
+        let parked = state.activation.unpark();
+        let mut instance = kept.or(parked).expect("an instance is kept or parked");
+        let work = match self.set.choose(&mut state) {
+            Some(work) => work,
+            None if needs_renewal => Work::Heartbeat,
+            None => {
+                return Ok(Next::Rest(self.set.park_until_due(
+                    &mut state,
+                    instance,
+                    Instant::now(),
+                )));
+            }
+        };
+        let then = if state.inbox.has_message() { Then::Continue } else { Then::Rest };
+        drop(state);
+
+        if let Err(lost) = instance.cx.begin_step(then) {
+            // The step is not to blame. If it is a message, that goes back to the inbox.
+            self.lock()?.activation.step = Step::Waiting;
+            return Err(lost.into());
+        }
+        Ok(Next::Step(instance, work))
     }
 
+    #[inline]
     fn finish_step(&self, instance: Box<Instance<A>>) -> Result<Rest<A>, Exit> {
         let now = Instant::now();
         Ok(self.set.finish_step(&mut *self.lock()?, instance, now))
     }
 
-    fn park_as_scheduled(&self, instance: Box<Instance<A>>) -> Result<(), Exit> {
+    fn park_as_scheduled(&self, mut instance: Box<Instance<A>>) -> Result<(), Exit> {
+        instance.cx.rest()?;
         let mut state = self.lock()?;
         let since = self.set.watchdog.stamp();
-        state.activation.status = Status::Scheduled { since, parked: Some(instance) };
+        state.activation.park(instance, Status::Scheduled { since });
         Ok(())
     }
 
@@ -203,7 +230,7 @@ impl<A: Actor> Task<A> {
             state.timer
         };
         let mut cx = Context::new(Actors { set: self.set.clone() }, lease, timer);
-        cx.begin_step()?;
+        cx.begin_step(Then::Rest)?;
 
         // 2. Load the state.
         self.set.counters.starts.add(1);
@@ -275,18 +302,15 @@ fn run<T>(mut step: BoxFuture<'_, T>, slice: &mut TimeSlice) -> impl Future<Outp
 }
 
 /// Drops the envelope of a handled message. If its caller has left, that drops the reply, whose destructor may hang.
+#[inline]
 fn drop_handled<A: Actor>(envelope: SharedEnvelope<A>, mut rest: Rest<A>) -> Result<Rest<A>, Lost> {
-    match &mut rest {
-        // Other work waits behind it, so give it a term.
-        Rest::Busy(instance, _)
-            if Arc::strong_count(&envelope) == 1 && envelope.kind() != Kind::Send =>
-        {
-            instance.cx.begin_step()?;
-            contain(|| drop(envelope));
-            instance.cx.end_step()?;
+    if let Rest::Busy(instance, _) = &mut rest {
+        // Other work waits behind it, so it needs a term.
+        if instance.cx.plan().then == Then::Rest {
+            instance.cx.begin_step(Then::Continue)?;
         }
-        _ => contain(|| drop(envelope)),
     }
+    contain(|| drop(envelope));
     Ok(rest)
 }
 

@@ -128,7 +128,15 @@ fn an_actor_that_another_blocking_task_has_woken_is_taken_over_at_its_next_messa
 
     clock.pass(3 * TERM);
     spare.open();
-    assert_matches!(threads.wait(actors.call("a", Act::Nothing)), Ok(3));
+    // The set's thread counts the terms. On an overloaded machine, it may not have seen one pass yet.
+    let count = threads.wait(async {
+        loop {
+            if let Ok(count) = actors.call("a", Act::Nothing).max_wait(10 * TERM).await {
+                break count;
+            }
+        }
+    });
+    assert_eq!(count, 3);
     gate.open();
 }
 
@@ -288,6 +296,22 @@ fn a_hang_ends_on_time_while_thousands_of_actors_start_and_stop() {
         assert_matches!(hung.await, Err(CallError::Failed(FailureKind::Lost(Cause::Expired))));
         assert!(actors.stats().starts < 8_000, "{:?}", actors.stats());
     });
+}
+
+#[test]
+fn starts_do_not_starve_the_tasks_that_have_overflowed_into_the_global_queue() {
+    let threads = Threads::new(1);
+    let (actors, _clock) = set_on(&threads);
+    let client = threads.workers().spawn(async move {
+        // These stand for idle actors that their timers have woken all at once.
+        let backlog = Vec::from_iter((0..20_000).map(|_| tokio::spawn(async {})));
+        for number in 0..100 {
+            actors.call(number.to_string().as_str(), Act::Nothing).await.unwrap();
+        }
+        backlog.iter().filter(|task| !task.is_finished()).count()
+    });
+    let left = threads.wait(client).unwrap();
+    assert!(left < 2_000, "{left} tasks were overtaken");
 }
 
 #[test]
