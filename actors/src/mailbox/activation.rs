@@ -21,7 +21,7 @@ pub(crate) struct Activation<A: Actor> {
     pub(crate) interrupt: Option<oneshot::Sender<()>>,
     /// What a failure would be blamed on.
     pub(crate) step: Step,
-    /// The instance has neither begun a message nor been idle.
+    /// The instance has not begun a message, been idle or been evicted.
     pub(crate) is_fresh: bool,
     pub(crate) turn: Turn,
     /// The message that is being handled.

@@ -224,6 +224,8 @@ impl<A: Actor> State<A> {
     pub(crate) fn evict(&mut self, waiter: Ticket, watchdog: &Watchdog) -> Action {
         self.activation.evicted_by = Some(waiter);
         self.activation.stop = Some(StopReason::Evicted);
+        // It must begin no further message, as the stop would end a timer that this sets.
+        self.activation.is_fresh = false;
         self.wake_urgently(watchdog)
     }
 }
