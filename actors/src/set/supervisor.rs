@@ -9,14 +9,14 @@ use std::sync::{Arc, Weak};
 use futures_util::future::select;
 use leasehold::{Cause, Ends};
 use tokio::sync::Notify;
-use tokio::time::sleep;
+use tokio::time::sleep_until;
 
 use super::Set;
 use super::handover::End;
 use crate::actor::Actor;
 use crate::failure::FailureKind;
 use crate::panics::contain;
-use crate::time::poll_budget;
+use crate::time::{deadline, poll_budget};
 
 /// This many lost leases cost one unit of the task's budget. On a busy executor its turns are rare, so each must do much.
 const LOSSES_PER_UNIT: u32 = 32;
@@ -65,7 +65,7 @@ async fn reschedule_after_expiries<A: Actor>(set: &Weak<Set<A>>, expiry: &Notify
         // A round visits every mailbox, so the expiries during this pause share the next one.
         let pause = set.settings.term / 2;
         contain(move || reschedule_all(&set));
-        sleep(pause).await;
+        sleep_until(deadline(pause)).await;
     }
 }
 
