@@ -23,7 +23,7 @@ const METRICS: [Metric; 7] = [
     Metric {
         name: "leasehold.actors.running",
         kind: Kind::Gauge,
-        description: "Instances, including those that start or stop.",
+        description: "Instances, including those that start, stop or wait for a backoff.",
         read: |stats| stats.running as u64,
     },
     Metric {

@@ -14,11 +14,12 @@ const UNLOADABLE: u64 = 0;
 /// The metrics after [`busy_set`]. Each has another value.
 const EXPECTED: &str = r#"
 leasehold_actors_running{actors="a\"b\n"} 1
-leasehold_actors_starts_total{actors="a\"b\n"} 6
-leasehold_actors_failures_total{actors="a\"b\n"} 2
+leasehold_actors_starts_total{actors="a\"b\n"} 8
+leasehold_actors_failures_total{actors="a\"b\n"} 4
 leasehold_actors_evictions_total{actors="a\"b\n"} 3
 leasehold_actors_rejections_total{actors="a\"b\n"} 5
-leasehold_actors_lost_messages_total{actors="a\"b\n"} 4"#;
+leasehold_actors_lost_messages_total{actors="a\"b\n"} 6
+leasehold_actors_lost_timers_total{actors="a\"b\n"} 0"#;
 
 struct Echo;
 
@@ -41,9 +42,10 @@ impl Handler<()> for Echo {
 
 async fn busy_set() -> Actors<Echo> {
     let builder = Actors::builder(NAME, Duration::from_secs(5)).leases(Leases::on_tokio());
-    let actors = builder.max_actors(1).mailbox_capacity(2).on_failure(|_| ()).build(());
-    // Two starts fail, and each loses the two messages that fit its mailbox.
-    for messages in [4, 5] {
+    let builder = builder.idle_timeout(Duration::from_millis(10)).max_actors(1).mailbox_capacity(3);
+    let actors = builder.on_failure(|_| ()).build(());
+    // In each round, a start and its retry fail, and the three messages that fit the mailbox are dropped.
+    for messages in [4, 7] {
         for _ in 0..messages {
             _ = actors.send(&UNLOADABLE, ());
         }
@@ -74,8 +76,8 @@ async fn the_text_has_each_metric_of_a_set() {
 async fn the_text_of_several_sets_describes_each_metric_once() {
     let stats = busy_set().await.stats();
     let text = to_text(Format::Prometheus, [("a", stats), ("b", stats)]);
-    assert_eq!(text.matches("# TYPE ").count(), 6);
-    assert_eq!(values(&text).len(), 12);
+    assert_eq!(text.matches("# TYPE ").count(), 7);
+    assert_eq!(values(&text).len(), 14);
 }
 
 #[tokio::test(start_paused = true)]
