@@ -17,15 +17,15 @@ use crate::sync::std_atomic::{AtomicU64, Ordering};
 
 /// Keeps tokens from overflowing, whatever the clock says.
 const FIRST_MAX: u64 = 1 << 62;
-/// A counter raises the ceiling by so many tokens more than it needs,
-const HEADROOM_MIN: u64 = 8;
-/// and by its count divided by this. So it writes about 45 times while its count doubles.
+/// The first draw of each block of so many tokens lifts the ceiling above the block. The others do not read it.
+const BLOCK: u64 = 32;
+/// A counter raises the ceiling further, by its count divided by this. So it writes about 45 times while its count doubles.
 const HEADROOM_DIVISOR: u64 = 64;
 
-/// Larger than every token that was issued from a [`TokenBase`]. Padded, as every grant reads it.
+/// Larger than every token of a counter whose draws have all returned. Padded, as all counters read it.
 ///
-/// It only rises. A thread reads or writes a larger value before it issues a token, so by coherence, whatever happens
-/// after that grant reads a larger value too.
+/// It only rises. The first draw of a block reads or writes a value above the block, so by coherence, whatever happens
+/// after that draw reads such a value too.
 static CEILING: CachePadded<AtomicU64> = CachePadded::new(AtomicU64::new(1));
 
 /// The first token of an instance's counters: from 1 to [`FIRST_MAX`].
@@ -52,20 +52,23 @@ impl TokenBase {
     #[inline(always)]
     pub(crate) fn issue(&self, count: u64) -> Token {
         let number = self.0 + count % (1 << 63);
-        // Relaxed: see `CEILING`.
-        let is_covered = IS_REPLAYABLE || number < CEILING.load(Ordering::Relaxed);
         // SAFETY: the base is at least 1, and the sum does not overflow.
         let token = unsafe { Token::new(number).unwrap_unchecked() };
-        if is_covered { token } else { self.raise_ceiling(token) }
+        if IS_REPLAYABLE || count % BLOCK != 0 { token } else { self.cover_block(token) }
     }
 
-    /// Raises the ceiling above a token. Returns the token, so that the caller need not keep it across the call.
+    /// Lifts the ceiling above the block that a token begins. Returns the token, so that the caller need not keep it
+    /// across the call.
     #[cold]
     #[inline(never)]
-    fn raise_ceiling(&self, token: Token) -> Token {
-        let headroom = HEADROOM_MIN + (token.get() - self.0) / HEADROOM_DIVISOR;
+    fn cover_block(&self, token: Token) -> Token {
+        let end = token.get() + BLOCK;
         // Relaxed: see `CEILING`.
-        CEILING.fetch_max(token.get() + headroom, Ordering::Relaxed);
+        if CEILING.load(Ordering::Relaxed) < end {
+            let headroom = (token.get() - self.0) / HEADROOM_DIVISOR;
+            // Relaxed: see `CEILING`.
+            CEILING.fetch_max(end + headroom, Ordering::Relaxed);
+        }
         token
     }
 }
