@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::failure::Failure;
+use crate::time::LONGEST;
 
 pub(crate) type FailureHook<K> = Box<dyn Fn(&Failure<K>) + Send + Sync>;
 
@@ -30,7 +31,8 @@ impl<K> Settings<K> {
     pub(crate) fn rest_limit(&self) -> Duration {
         match self.heartbeat {
             Some(period) => period.saturating_mul(2),
-            None => Duration::MAX,
+            // Longer than any timer or idle timeout. `Duration::MAX` would cost each message a 128-bit division.
+            None => const { LONGEST.saturating_mul(2) },
         }
     }
 }

@@ -160,6 +160,7 @@ impl<A: Actor> Set<A> {
     }
 
     /// Checks that a key accepts this kind of message. `state` is that of its mailbox, if it has one.
+    #[inline]
     fn check(&self, kind: Kind, state: Option<&State<A>>) -> Result<(), CallError> {
         let staying = || state.filter(|state| !state.will_stop());
         match kind {
@@ -181,6 +182,7 @@ impl<A: Actor> Set<A> {
         }
     }
 
+    #[inline]
     fn push(&self, state: &mut State<A>, envelope: SharedEnvelope<A>) -> Result<(), CallError> {
         if state.inbox.len() >= self.settings.mailbox_capacity {
             return Err(self.count_rejection(CallError::MailboxFull));
@@ -190,6 +192,7 @@ impl<A: Actor> Set<A> {
     }
 
     /// Wakes the instance for a new message. Only a call repeats a failed start before the end of its backoff.
+    #[inline]
     fn notify(&self, state: &mut State<A>, kind: Kind) -> Action {
         let is_start_failing = || state.streaks.as_ref().is_some_and(|it| it.is_start_failing());
         if kind == Kind::Send && state.activation.is_in_backoff() && is_start_failing() {
