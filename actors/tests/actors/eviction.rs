@@ -197,7 +197,7 @@ fn a_key_that_has_evicted_takes_the_first_place_that_becomes_free() {
             assert_matches!(newcomer.await, Ok(1));
             assert_eq!(actors.shared().times("new", Event::Start, origin), [ms(100)]);
 
-            // The victim has saved, and its place is free for any key.
+            // The victim has saved, and its slot is free for any key.
             assert_eq!(actors.shared().saved("victim"), 1);
             assert_eq!(actors.stats().running, 1);
             actors.call("last", Act::Nothing).await.unwrap();
@@ -320,7 +320,7 @@ fn racing_first_senders_of_a_key_lose_no_accepted_message() {
     let actors = threads.enter(|| build(builder));
     let keys = Vec::from_iter((0..repeats(1_000)).map(|number| number.to_string()));
 
-    // The senders meet at every tenth key. They outrun the actors, so some find a place and some do not.
+    // The senders meet at every tenth key. They outrun the actors, so some find a slot and some do not.
     let barrier = Barrier::new(3);
     let send_to_all = || {
         let mut accepted = 0;

@@ -29,7 +29,7 @@ fn a_hang_ends_under_a_key_that_is_normalised() {
 #[test]
 fn all_spellings_of_a_normalised_key_reach_one_actor() {
     paused(async {
-        // No spelling needs a place of its own.
+        // No spelling needs a slot of its own.
         let actors = build(builder().max_actors(1));
         for (count, key) in (1..).zip(["Ann", "ann", "ANN", "Ann"]) {
             assert_eq!(actors.call(key, Act::Nothing).await.unwrap(), count);
