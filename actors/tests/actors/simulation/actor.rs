@@ -13,7 +13,7 @@ use leasehold_actors::{Actor, Actors, Context, Fatal, Handler, Step, StopReason}
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
-use super::history::{Entry, Event, Instance, Method, Outcome, Target};
+use super::history::{Entry, Event, Instance, Method, Outcome, Request, Target};
 use crate::harness::Name;
 
 /// What a seed selects for a whole run.
@@ -28,9 +28,18 @@ pub(super) struct Settings {
     pub(super) idle_timeout: Duration,
     /// How many steps of 1,000 fail.
     pub(super) faults: u32,
+    pub(super) outage: Option<Outage>,
     pub(super) has_revocations: bool,
     /// Whether a process is shut down under load.
     pub(super) has_shutdown: bool,
+}
+
+/// A time in which one kind of step always fails in the first process.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Outage {
+    pub(super) step: Step,
+    pub(super) from: Duration,
+    pub(super) length: Duration,
 }
 
 /// What the actors and the clients of all processes share.
@@ -161,23 +170,43 @@ fn instance(cx: &Context<Erratic>) -> Instance {
     Instance { target, token: cx.token().get() }
 }
 
+/// Records a request, and makes it.
+fn request(cx: &Context<Erratic>, request: Request) {
+    let run = &cx.shared().run;
+    run.record(Event::Requested(instance(cx), request));
+    match request {
+        Request::SetTimer(delay) => cx.set_timer(delay),
+        Request::SetTimerIfSooner(delay) => cx.set_timer_if_sooner(delay),
+        Request::CancelTimer => cx.cancel_timer(),
+        Request::Stop => cx.stop(),
+    }
+}
+
 /// Runs the body of any step.
 async fn work(cx: &Context<Erratic>, step: Step, id: Option<u32>) -> Result<(), Fatal> {
-    let run = &cx.shared().run;
+    let Shared { run, process, .. } = cx.shared();
+    // Later steps end no timer, or none would last through a long outage.
+    let is_early = run.origin.elapsed() < 10 * run.settings.term;
     match run.below(100) {
         0..30 => sleep(run.time_below(10)).await,
         30..33 => sleep(run.time_below(80)).await,
         // This can outlast the term, or time out.
         33..36 => _ = cx.wait(run.time_below(300), sleep(run.time_below(300))).await,
         36..46 => yield_now().await,
-        46..54 => cx.set_timer(run.time_below(100)),
-        54..57 => cx.set_timer_if_sooner(run.time_below(100)),
-        57..59 => cx.cancel_timer(),
-        59..64 => cx.stop(),
+        46..54 => request(cx, Request::SetTimer(run.time_below(100))),
+        54..57 => request(cx, Request::SetTimerIfSooner(run.time_below(100))),
+        57..59 if is_early => request(cx, Request::CancelTimer),
+        59..64 if is_early => request(cx, Request::Stop),
         64..72 => send(cx.actors()),
+        72..76 => request(cx, Request::SetTimer(run.time_below(400))),
         _ => {}
     }
-    if run.below(1_000) < run.settings.faults {
+
+    let is_down = run.settings.outage.is_some_and(|outage| {
+        let time = outage.from..outage.from + outage.length;
+        outage.step == step && *process == 0 && time.contains(&run.origin.elapsed())
+    });
+    if is_down || run.below(1_000) < run.settings.faults {
         return fail(cx).await;
     }
 

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use leasehold_actors::{CallError, Stats, Step, StopReason};
+use leasehold_actors::{CallError, DropReason, Stats, Step, StopReason};
+
+use crate::harness::ms;
 
 /// A key in one process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Target {
     pub(super) process: usize,
     pub(super) key: u8,
@@ -39,6 +41,15 @@ pub(super) enum Outcome {
     Recalled { is_returned: bool },
 }
 
+/// What a step asks of its `Context`.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Request {
+    SetTimer(Duration),
+    SetTimerIfSooner(Duration),
+    CancelTimer,
+    Stop,
+}
+
 /// Messages and requests to stop have an `id`.
 #[derive(Clone, Debug)]
 pub(super) enum Event {
@@ -50,8 +61,8 @@ pub(super) enum Event {
     Ended { id: u32, outcome: Outcome },
     /// `Actors::stop` is about to be called.
     StopAsked { id: u32, to: Target },
-    /// Its future has completed.
-    StopEnded { id: u32, is_ok: bool },
+    /// Its future has completed. `found` is `None` for an error.
+    StopEnded { id: u32, found: Option<bool> },
 
     /// `start` has begun.
     Started(Instance),
@@ -61,6 +72,8 @@ pub(super) enum Event {
     TimerRang(Instance),
     /// `on_stop` has begun.
     Stopping(Instance, StopReason),
+    /// A step is about to call its `Context`.
+    Requested(Instance, Request),
     /// A step has ended with a valid lease. `id` is that of its message.
     Committed { by: Instance, step: Step, id: Option<u32> },
     /// A step is about to return an error, to panic or to hang.
@@ -68,14 +81,53 @@ pub(super) enum Event {
 
     /// The key's lease is about to be revoked.
     Revoking { key: u8 },
-    /// `on_failure` was called.
-    Reported { of: Target, step: Step },
+    /// `on_failure` was called for an instance.
+    Reported { of: Target, step: Step, is_cancelled: bool },
+    /// It was called for one-way messages.
+    MessagesDropped { of: Target, count: usize, reason: DropReason },
+    /// It was called for a timer.
+    TimerDropped { of: Target, reason: DropReason },
     /// `Actors::shutdown` is about to be called.
-    ShutdownBegan { process: usize },
-    /// It has returned so many failures.
-    ShutdownEnded { process: usize, failures: usize },
+    ShutdownBegan { process: usize, grace: Duration },
+    /// It has returned a failure for each of the keys in `failed`.
+    ShutdownEnded { process: usize, failed: Vec<u8>, lost: Losses },
     /// A sample of `Stats::running`.
     Running(usize),
+}
+
+impl Event {
+    /// Returns the key whose instance ends with this event.
+    pub(super) fn ends(&self) -> Option<Target> {
+        match *self {
+            Self::Committed { by, step: Step::Stop, .. } => Some(by.target),
+            Self::Reported { of, .. } => Some(of),
+            _ => None,
+        }
+    }
+}
+
+/// How many one-way messages and timers were dropped.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct Losses {
+    pub(super) messages: usize,
+    pub(super) timers: usize,
+}
+
+impl Losses {
+    /// Adds up what a process has reported in these events.
+    pub(super) fn reported<'a>(process: usize, events: impl Iterator<Item = &'a Event>) -> Self {
+        let mut lost = Self::default();
+        for event in events {
+            match *event {
+                Event::MessagesDropped { of, count, .. } if of.process == process => {
+                    lost.messages += count;
+                }
+                Event::TimerDropped { of, .. } if of.process == process => lost.timers += 1,
+                _ => {}
+            }
+        }
+        lost
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -92,7 +144,7 @@ pub(super) struct Totals {
     pub(super) failures: usize,
     pub(super) evictions: usize,
     pub(super) rejections: usize,
-    pub(super) lost_messages: usize,
+    pub(super) lost: Losses,
 }
 
 impl From<Stats> for Totals {
@@ -103,7 +155,10 @@ impl From<Stats> for Totals {
             failures: stats.failures as usize,
             evictions: stats.evictions as usize,
             rejections: stats.rejections as usize,
-            lost_messages: stats.lost_messages as usize,
+            lost: Losses {
+                messages: stats.lost_messages as usize,
+                timers: stats.lost_timers as usize,
+            },
         }
     }
 }
@@ -124,7 +179,10 @@ pub(super) struct History {
     /// On one thread and the paused clock, each event is recorded as it happens, and no lease expires by chance.
     pub(super) is_exact: bool,
     pub(super) max_actors: usize,
+    pub(super) idle_timeout: Duration,
     pub(super) entries: Vec<Entry>,
+    /// Whether all actors have stopped by themselves, before the last shutdown.
+    pub(super) has_come_to_rest: bool,
     /// One for each process.
     pub(super) totals: Vec<Totals>,
     pub(super) remains: Remains,
@@ -133,6 +191,15 @@ pub(super) struct History {
 impl History {
     pub(super) fn events(&self) -> impl Iterator<Item = &Event> {
         self.entries.iter().map(|entry| &entry.event)
+    }
+
+    pub(super) fn is_distributed(&self) -> bool {
+        self.totals.len() > 1
+    }
+
+    /// Returns how late an event of an exact history may be. Timers are rounded up, and a cluster runs every 25 ms.
+    pub(super) fn slack(&self) -> Duration {
+        if self.is_distributed() { ms(55) } else { ms(5) }
     }
 }
 

@@ -5,8 +5,10 @@
 
 mod actor;
 mod history;
+mod model;
 mod oracle;
 mod planted;
+mod rules;
 mod workload;
 
 use std::collections::BTreeSet;
@@ -19,32 +21,35 @@ use leasehold::testing::store::Store;
 
 use self::actor::Settings;
 use self::history::{Entry, Event, History, Outcome};
-use crate::harness::{TERM, Threads, for_seeds, ms, on_cluster, paused, secs};
+use self::model::Situation;
+use self::workload::Backend;
+use crate::harness::{TERM, Threads, for_seeds, ms, on_cluster, paused_for, secs};
 
-fn simulate(seed: u64) -> History {
+fn simulate(seed: u64) -> (History, BTreeSet<Situation>) {
     let mut random = Rng::with_seed(seed);
     let settings = Settings::draw(&mut random, TERM, true);
-    let history = paused(async {
+    let history = paused_for(secs(1_000_000), async {
         if settings.processes == 1 {
-            return workload::run(settings, random, &[Leases::on_tokio()], &[]).await;
+            let backend = Backend::in_process(Leases::on_tokio());
+            return workload::run(settings, random, &[backend]).await;
         }
         let cluster = Cluster::new(Timing::new(secs(10)).unwrap(), seed);
-        let processes = [cluster.process(), cluster.process()];
-        let connections = processes.each_ref().map(|process| process.leases().clone());
-        let leases = connections.each_ref().map(|it| it.scope("erratic").unwrap());
-        on_cluster(&cluster, workload::run(settings, random, &leases, &connections)).await
+        let processes = Vec::from_iter((0..settings.processes).map(|_| cluster.process()));
+        let backends =
+            Vec::from_iter(processes.iter().map(|it| Backend::remote(it.leases().clone())));
+        on_cluster(&cluster, workload::run(settings, random, &backends)).await
     });
-    assert_valid(&settings, &history);
-    history
+    let reached = assert_valid(seed, &settings, &history);
+    (history, reached)
 }
 
-fn assert_valid(settings: &Settings, history: &History) {
-    if let Err(violation) = oracle::check(history) {
+fn assert_valid(seed: u64, settings: &Settings, history: &History) -> BTreeSet<Situation> {
+    oracle::check(history).unwrap_or_else(|violation| {
         for (position, Entry { at, event }) in history.entries.iter().enumerate() {
             println!("{position:5} {at:10.3?} {event:?}");
         }
-        panic!("{:?} is violated: {}\n{settings:?}", violation.rule, violation.detail);
-    }
+        panic!("{:?} is violated: {}\nseed {seed}: {settings:?}", violation.rule, violation.detail);
+    })
 }
 
 #[test]
@@ -58,18 +63,17 @@ fn the_guarantees_hold_on_real_threads() {
         let mut random = Rng::with_seed(seed);
         // The term is so short that a loaded machine expires healthy leases, which the oracle allows.
         let settings = Settings::draw(&mut random, ms(10), false);
-        let connections: Vec<Leases> = if settings.processes == 1 {
-            vec![]
+        let backends = if settings.processes == 1 {
+            vec![Backend::in_process(Leases::default())]
         } else {
-            let (store, timing) = (Store::new(), Timing::new(secs(2)).unwrap());
-            vec![Leases::on(store.connect(timing)), Leases::on(store.connect(timing))]
+            let store = Store::new();
+            let timing = Timing::new(secs(2)).unwrap();
+            let connect = |_| Backend::remote(Leases::on(store.connect(timing)));
+            (0..settings.processes).map(connect).collect()
         };
-        let mut leases = Vec::from_iter(connections.iter().map(|it| it.scope("erratic").unwrap()));
-        leases.resize_with(settings.processes, Leases::default);
         let threads = Threads::new(3);
-        let history =
-            threads.workers().block_on(workload::run(settings, random, &leases, &connections));
-        assert_valid(&settings, &history);
+        let history = threads.workers().block_on(workload::run(settings, random, &backends));
+        assert_valid(seed, &settings, &history);
     });
 }
 
@@ -81,10 +85,13 @@ fn case_of(event: &Event) -> Option<String> {
             format!("Recalled:{is_returned}")
         }
         Event::Ended { outcome, .. } => format!("{outcome:?}"),
-        Event::StopEnded { is_ok, .. } => format!("Stopped:{is_ok}"),
+        Event::StopEnded { found: Some(found), .. } => format!("Stopped:{found}"),
+        Event::StopEnded { found: None, .. } => "StopFailed".to_owned(),
         Event::Stopping(_, reason) => format!("{reason:?}"),
         Event::Reported { step, .. } => format!("FailedIn:{step:?}"),
-        Event::ShutdownEnded { failures, .. } => format!("CleanShutdown:{}", *failures == 0),
+        Event::MessagesDropped { reason, .. } => format!("MessagesDropped:{reason:?}"),
+        Event::TimerDropped { reason, .. } => format!("TimerDropped:{reason:?}"),
+        Event::ShutdownEnded { failed, .. } => format!("CleanShutdown:{}", failed.is_empty()),
         _ => return None,
     };
     case.split(['(', ' ']).next().map(str::to_owned)
@@ -92,13 +99,20 @@ fn case_of(event: &Event) -> Option<String> {
 
 #[test]
 fn the_workload_reaches_every_outcome() {
-    let cases = "Replied Accepted Dropped Recalled:true Recalled:false Stopped:true Stopped:false \
-        Failed StartFailed NotBegun MailboxFull TooManyActors NotRunning Elsewhere Closed \
+    let cases = "Replied Accepted Dropped Recalled:true Recalled:false Stopped:true Stopped:false StopFailed \
+        Failed StartFailed NotBegun MailboxFull TooManyActors NotRunning Elsewhere NotLocal Closed \
         Idle Evicted Requested Shutdown CleanShutdown:true CleanShutdown:false \
-        FailedIn:Start FailedIn:Message FailedIn:Timer FailedIn:Stop FailedIn:Waiting";
+        FailedIn:Start FailedIn:Message FailedIn:Timer FailedIn:Stop FailedIn:Waiting \
+        MessagesDropped:KeptFailing MessagesDropped:Elsewhere MessagesDropped:Shutdown \
+        TimerDropped:KeptFailing TimerDropped:Elsewhere TimerDropped:Shutdown \
+        MessageOutlivesFailedStart MessagesWaitForAnHour ShutdownRetriesStart \
+        TimerOutlivesFailure FailedTimerRunsAgain FailedStepChangesTimer StartFailsForAnHour TimerFailsForAnHour \
+        EvictionBesideTimer StopEndsTimerInBackoff";
     let mut missing = BTreeSet::from_iter(cases.split_whitespace());
-    for seed in 0..100 {
-        for case in simulate(seed).events().filter_map(case_of) {
+    for seed in 0..1_000 {
+        let (history, reached) = simulate(seed);
+        let situations = reached.iter().map(|situation| format!("{situation:?}"));
+        for case in history.events().filter_map(case_of).chain(situations) {
             missing.remove(case.as_str());
         }
         if missing.is_empty() {

@@ -1,59 +1,21 @@
 //! Checks a history against the guarantees of the crate.
 //!
 //! On real threads, a step can be preempted for longer than a term, and record its beginning after its instance has ended.
-//! The rules that this would break apply only to [exact](History::is_exact) histories.
+//! The rules that this would break apply only to [exact](History::is_exact) histories, as does the [model].
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use leasehold_actors::{CallError, Step, StopReason};
 
-use super::history::{Event, History, Instance, Method, Outcome, Remains, Target, address};
+use super::history::{
+    Event, History, Instance, Losses, Method, Outcome, Remains, Request, Target, address,
+};
+use super::model::{self, Situation};
+use super::rules::{Rule, Verdict, Violation, require};
 
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Rule {
-    /// A message begins at most once, and in an instance of its key.
-    AtMostOnce,
-    /// Messages begin in the order of their arrival, and a stop overtakes none.
-    InOrder,
-    /// No instance commits after its successor has started, or after a shutdown.
-    OneWriter,
-    /// Each call and each stop ends.
-    Ends,
-    /// A reply is that of its message, which has committed. A message that was rejected or withdrawn never begins.
-    Effect,
-    /// An error has the reason that it names, and a one-way message is lost only for a reason.
-    Reason,
-    /// A message begins within its `max_wait`, and is not rejected before.
-    MaxWait,
-    /// An instance runs no step after a fault or `on_stop`. It fails only for a reason, and each failure is reported.
-    Lifecycle,
-    /// At most `max_actors` instances run.
-    Limit,
-    /// The metrics agree with the events.
-    Stats,
-    /// Nothing remains.
-    NoLeak,
-}
-
-#[derive(Debug)]
-pub(super) struct Violation {
-    pub(super) rule: Rule,
-    pub(super) detail: String,
-}
-
-type Verdict = Result<(), Violation>;
-
-macro_rules! require {
-    ($rule:ident, $holds:expr, $($detail:tt)+) => {
-        let holds: bool = $holds;
-        if !holds {
-            return Err(Violation { rule: Rule::$rule, detail: format!($($detail)+) });
-        }
-    };
-}
-
-pub(super) fn check(history: &History) -> Verdict {
+/// Checks a history, and returns the situations that it has reached.
+pub(super) fn check(history: &History) -> Result<BTreeSet<Situation>, Violation> {
     let messages = messages_of(history)?;
     for message in &messages {
         check_effect(history, message)?;
@@ -63,16 +25,26 @@ pub(super) fn check(history: &History) -> Verdict {
     check_stops(history, &messages)?;
     check_writers(history)?;
     check_lifecycles(history)?;
+    check_timers_keep_instances(history)?;
     check_limit(history)?;
+    let keys = BTreeSet::from_iter(messages.iter().map(|message| message.to));
+    keys.iter().try_for_each(|key| check_losses(history, &messages, *key))?;
+
+    let mut reached = BTreeSet::new();
     if history.is_exact {
         messages.iter().try_for_each(|message| check_max_wait(history, message))?;
         check_failures(history)?;
+        keys.iter().try_for_each(|key| model::check(history, *key, &mut reached))?;
     }
     for process in 0..history.totals.len() {
+        if history.is_exact {
+            check_shutdown(history, process)?;
+        }
         check_stats(history, &messages, process)?;
     }
+    require!(Ends, history.has_come_to_rest, "an actor has never stopped");
     require!(NoLeak, history.remains == Remains::default(), "{:?}", history.remains);
-    Ok(())
+    Ok(reached)
 }
 
 /// The events of one message. The numbers are positions in the history.
@@ -167,12 +139,10 @@ fn check_effect(history: &History, message: &Message) -> Verdict {
 
 fn check_reason(history: &History, message: &Message) -> Verdict {
     let process = message.to.process;
-    let is_distributed = history.totals.len() > 1;
-    let is_shutdown =
-        |event: &&Event| matches!(**event, Event::ShutdownBegan { process: it } if it == process);
+    let is_shutdown = |event: &&Event| matches!(**event, Event::ShutdownBegan { process: it, .. } if it == process);
     // On real threads, a report can be recorded after its callers have their errors, but never before their messages.
     let is_reported = |step| {
-        let is_it = |event: &Event| matches!(*event, Event::Reported { of, step: it } if of == message.to && it == step);
+        let is_it = |event: &Event| matches!(*event, Event::Reported { of, step: it, .. } if of == message.to && it == step);
         history.events().skip(message.sending).any(is_it)
     };
 
@@ -184,17 +154,35 @@ fn check_reason(history: &History, message: &Message) -> Verdict {
         Some(CallError::TooManyActors) => history.max_actors < usize::MAX,
         Some(CallError::Closed) => history.events().take(message.ended).any(|it| is_shutdown(&it)),
         Some(CallError::Elsewhere { address: other, .. }) => {
-            is_distributed && **other == address(1 - process)
+            (0..history.totals.len()).any(|peer| peer != process && **other == address(peer))
         }
-        None if message.is_lost() => {
-            let has_lost_its_instance = !history.is_exact && is_reported(Step::Message);
-            // Each run ends with a shutdown, when no actor is left. Only an earlier one can lose messages.
-            let is_cut_off = history.events().filter(is_shutdown).count() > 1;
-            is_distributed || is_cut_off || has_lost_its_instance || is_reported(Step::Start)
-        }
+        Some(CallError::NotLocal) => history.is_distributed() && message.method == Method::Send,
         _ => true,
     };
     require!(Reason, has_reason, "{message:?}");
+    Ok(())
+}
+
+/// Checks that a key has reported as many one-way messages as have never begun.
+fn check_losses(history: &History, messages: &[Message], key: Target) -> Verdict {
+    let lost = messages.iter().filter(|message| message.to == key && message.is_lost()).count();
+    let mut dropped = 0;
+    let mut in_doubt = 0;
+    for event in history.events() {
+        match *event {
+            Event::MessagesDropped { of, count, .. } if of == key => {
+                require!(Accounted, count > 0, "{event:?}");
+                dropped += count;
+            }
+            // An instance can fail after it has taken a message, and before the handler has recorded that.
+            Event::Reported { of, step: Step::Message, .. } if of == key && !history.is_exact => {
+                in_doubt += 1;
+            }
+            _ => {}
+        }
+    }
+    let is_accounted = (dropped..=dropped + in_doubt).contains(&lost);
+    require!(Accounted, is_accounted, "{key:?} has lost {lost} messages, and reported {dropped}");
     Ok(())
 }
 
@@ -231,13 +219,13 @@ fn check_stops(history: &History, messages: &[Message]) -> Verdict {
     for (at, event) in history.events().enumerate() {
         match *event {
             Event::StopAsked { id, to } => _ = pending.insert(id, (at, to)),
-            Event::StopEnded { id, is_ok } => {
+            Event::StopEnded { id, found } => {
                 let (asked, to) = pending.remove(&id).unwrap();
                 let overtaken = messages.iter().find(|message| {
                     let begins_later = message.began.is_some_and(|(began, _)| began > at);
                     message.to == to && message.sent < asked && begins_later
                 });
-                let is_in_order = overtaken.is_none() || !is_ok || !history.is_exact;
+                let is_in_order = overtaken.is_none() || found.is_none() || !history.is_exact;
                 require!(InOrder, is_in_order, "stop {id} has overtaken {overtaken:?}");
             }
             _ => {}
@@ -274,10 +262,11 @@ fn check_lifecycles(history: &History) -> Verdict {
     // The instances that have neither committed `on_stop` nor been reported.
     let mut unexplained: HashMap<Target, isize> = HashMap::new();
     for event in history.events() {
+        if let Some(target) = event.ends() {
+            *unexplained.entry(target).or_default() -= 1;
+        }
         match *event {
             Event::Started(by) => *unexplained.entry(by.target).or_default() += 1,
-            Event::Committed { by: Instance { target, .. }, step: Step::Stop, .. }
-            | Event::Reported { of: target, .. } => *unexplained.entry(target).or_default() -= 1,
             Event::Faulted(by) => _ = finished.insert(by),
             Event::Began { by, .. } | Event::TimerRang(by) => {
                 require!(Lifecycle, !finished.contains(&by), "after its end: {event:?}");
@@ -293,28 +282,69 @@ fn check_lifecycles(history: &History) -> Verdict {
     Ok(())
 }
 
-/// Checks that each failure follows a fault, a revocation or the beginning of a shutdown, which then returns it.
-fn check_failures(history: &History) -> Verdict {
-    let mut reasons: HashMap<u8, usize> = HashMap::new();
-    let mut since_shutdown: HashMap<usize, usize> = HashMap::new();
+/// Checks that no instance is idle or evicted with a timer that it has set itself. On real threads, that is a race.
+fn check_timers_keep_instances(history: &History) -> Verdict {
+    let mut with_timer = HashSet::new();
     for event in history.events() {
         match *event {
+            Event::Requested(by, Request::SetTimer(_) | Request::SetTimerIfSooner(_)) => {
+                with_timer.insert(by);
+            }
+            Event::Requested(by, Request::CancelTimer) | Event::TimerRang(by) => {
+                with_timer.remove(&by);
+            }
+            Event::Stopping(by, StopReason::Idle | StopReason::Evicted) => {
+                require!(Timer, !with_timer.contains(&by), "it has a timer: {event:?}");
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Checks that each failure follows a fault, a revocation or the end of a grace period.
+fn check_failures(history: &History) -> Verdict {
+    let mut reasons: HashMap<u8, usize> = HashMap::new();
+    let mut grace_ends = HashMap::new();
+    for entry in &history.entries {
+        match entry.event {
             Event::Faulted(Instance { target: Target { key, .. }, .. })
             | Event::Revoking { key } => {
                 *reasons.entry(key).or_default() += 1;
             }
-            Event::ShutdownBegan { process } => _ = since_shutdown.entry(process).or_default(),
-            Event::Reported { of, .. } => match since_shutdown.get_mut(&of.process) {
-                Some(count) => *count += 1,
-                None => {
-                    let reasons = reasons.entry(of.key).or_default();
-                    require!(Lifecycle, *reasons > 0, "it was healthy: {event:?}");
-                    *reasons -= 1;
-                }
-            },
-            Event::ShutdownEnded { process, failures } => {
-                let reported = since_shutdown[&process];
-                require!(Lifecycle, failures == reported, "{reported} were reported: {event:?}");
+            Event::ShutdownBegan { process, grace } => {
+                grace_ends.entry(process).or_insert(entry.at + grace);
+            }
+            Event::Reported { of, is_cancelled: true, .. } => {
+                let has_ended = grace_ends.get(&of.process).is_some_and(|end| *end <= entry.at);
+                require!(Shutdown, has_ended, "cancelled too early: {entry:?}");
+            }
+            Event::Reported { of, .. } => {
+                let reasons = reasons.entry(of.key).or_default();
+                require!(Lifecycle, *reasons > 0, "it was healthy: {entry:?}");
+                *reasons -= 1;
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Checks that each shutdown ends within its grace, and returns what was dropped since the first one began.
+fn check_shutdown(history: &History, process: usize) -> Verdict {
+    let mut first = None;
+    let mut grace_end = Duration::ZERO;
+    for (position, entry) in history.entries.iter().enumerate() {
+        match entry.event {
+            Event::ShutdownBegan { process: it, grace } if it == process => {
+                first.get_or_insert(position);
+                grace_end = entry.at + grace;
+            }
+            Event::ShutdownEnded { process: it, lost, .. } if it == process => {
+                require!(Shutdown, entry.at <= grace_end + history.slack(), "too late: {entry:?}");
+                let since = history.events().take(position).skip(first.unwrap());
+                let reported = Losses::reported(process, since);
+                require!(Shutdown, lost == reported, "it has reported {reported:?}: {entry:?}");
             }
             _ => {}
         }
@@ -325,16 +355,14 @@ fn check_failures(history: &History) -> Verdict {
 fn check_limit(history: &History) -> Verdict {
     let mut running = HashSet::new();
     for event in history.events() {
+        if let Some(target) = event.ends() {
+            running.remove(&target);
+        }
         let count = match *event {
             Event::Running(count) => count,
             Event::Started(by) if history.is_exact => {
                 running.insert(by.target);
                 running.iter().filter(|target| target.process == by.target.process).count()
-            }
-            Event::Committed { by: Instance { target, .. }, step: Step::Stop, .. }
-            | Event::Reported { of: target, .. } => {
-                running.remove(&target);
-                continue;
             }
             _ => continue,
         };
@@ -355,18 +383,17 @@ fn check_stats(history: &History, messages: &[Message], process: usize) -> Verdi
             _ => {}
         }
     }
-    let (mut rejected, mut abandoned, mut lost) = (0, 0, 0);
+    let mut rejected = 0;
+    let mut abandoned = 0;
     for message in messages.iter().filter(|message| message.to.process == process) {
         use CallError::{MailboxFull, NotBegun, TooManyActors};
         let has_left = matches!(message.outcome, Some(Outcome::Dropped | Outcome::Recalled { .. }));
         rejected +=
             usize::from(matches!(message.error(), Some(NotBegun | MailboxFull | TooManyActors)));
         abandoned += usize::from(has_left && message.began.is_none());
-        lost += usize::from(message.is_lost());
     }
 
-    // An instance can fail after it has taken a message, and before the handler has recorded that.
-    let in_doubt = if history.is_exact { 0 } else { failures };
+    let lost = Losses::reported(process, history.events());
     let totals = history.totals[process];
     let expected = [
         ("running", totals.running, 0..=0),
@@ -376,7 +403,8 @@ fn check_stats(history: &History, messages: &[Message], process: usize) -> Verdi
         ("evictions", totals.evictions, evictions..=evictions + failures),
         // A caller that has left does not see its rejection.
         ("rejections", totals.rejections, rejected..=rejected + abandoned),
-        ("lost_messages", totals.lost_messages, lost.saturating_sub(in_doubt)..=lost),
+        ("lost_messages", totals.lost.messages, lost.messages..=lost.messages),
+        ("lost_timers", totals.lost.timers, lost.timers..=lost.timers),
     ];
     for (name, actual, range) in expected {
         require!(

@@ -4,56 +4,92 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
-use leasehold_actors::{Actors, Call, Failure, Leases};
+use leasehold_actors::{Actors, Call, Failure, FailureKind, Leases, Step};
 use tokio::runtime::Handle;
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::actor::{Erratic, Message, Reply, Run, Settings, Shared, key_of, name_of, send};
-use super::history::{Event, History, Method, Outcome, Remains, Target, address};
-use crate::harness::{Name, PATIENCE};
+use super::actor::{Erratic, Message, Outage, Reply, Run, Settings, Shared, key_of, name_of, send};
+use super::history::{Event, History, Losses, Method, Outcome, Remains, Target, address};
+use crate::harness::{Name, PATIENCE, secs};
 
+const SET: &str = "erratic";
 const CLIENTS: usize = 4;
 const ACTIONS_PER_CLIENT: usize = 50;
 
 impl Settings {
     pub(super) fn draw(random: &mut Rng, term: Duration, is_exact: bool) -> Self {
+        let processes = random.choice([1, 1, 1, 1, 2, 3]).unwrap();
+        let mut lengths = vec![term / 3, 3 * term, 30 * term];
+        let mut idle_timeouts = vec![Duration::ZERO, term / 10, 2 * term, 15 * term];
+        // These exceed the limit of all retries. An hour would take too long on a cluster, or in real time.
+        if is_exact && processes == 1 {
+            lengths.push(secs(3_700));
+            idle_timeouts.push(secs(3_800));
+        }
+        let outage = Outage {
+            step: random.choice([Step::Start, Step::Start, Step::Timer]).unwrap(),
+            from: term / 10 * random.u32(..15),
+            length: random.choice(lengths).unwrap(),
+        };
         Self {
             is_exact,
             term,
-            processes: random.choice([1, 1, 1, 2]).unwrap(),
+            processes,
             keys: random.choice([1, 3, 6, 12]).unwrap(),
             max_actors: random.choice([1, 2, 4, usize::MAX]).unwrap(),
             mailbox_capacity: random.choice([1, 4, 10_000]).unwrap(),
-            idle_timeout: random.choice([Duration::ZERO, term / 10, 2 * term]).unwrap(),
+            idle_timeout: random.choice(idle_timeouts).unwrap(),
             faults: random.choice([0, 20, 100]).unwrap(),
+            outage: random.bool().then_some(outage),
             has_revocations: random.bool(),
             has_shutdown: random.u8(..3) == 0,
         }
     }
 }
 
-/// Runs one set on each of the leases. Other tasks must neither begin nor end meanwhile.
-pub(super) async fn run(
-    settings: Settings,
-    random: Rng,
-    leases: &[Leases<Name>],
-    connections: &[Leases],
-) -> History {
+/// The leases of one process.
+pub(super) struct Backend {
+    /// Those of its actors.
+    leases: Leases<Name>,
+    /// Their connection, if the set is distributed.
+    connection: Option<Leases>,
+}
+
+impl Backend {
+    pub(super) fn in_process(leases: Leases<Name>) -> Self {
+        Self { leases, connection: None }
+    }
+
+    pub(super) fn remote(connection: Leases) -> Self {
+        Self { leases: connection.scope(SET).unwrap(), connection: Some(connection) }
+    }
+
+    /// Returns how many leases all processes hold.
+    async fn held(&self) -> usize {
+        match &self.connection {
+            None => self.leases.holdings().len(),
+            Some(connection) => connection.list("").await.unwrap().len(),
+        }
+    }
+}
+
+/// Runs one set on each backend. Other tasks must neither begin nor end meanwhile.
+pub(super) async fn run(settings: Settings, random: Rng, backends: &[Backend]) -> History {
     let metrics = Handle::current().metrics();
     let other_tasks = metrics.num_alive_tasks();
     let run = Run::new(settings, random);
-    let sets = Vec::from_iter(
-        leases.iter().enumerate().map(|(at, leases)| set(&run, at, leases, connections)),
-    );
+    let sets = Vec::from_iter(backends.iter().enumerate().map(|(at, it)| set(&run, at, it)));
     let tasks_at_rest = metrics.num_alive_tasks();
 
     let mut tasks = JoinSet::new();
     for process in (0..sets.len()).cycle().take(CLIENTS) {
-        tasks.spawn(client(sets[process].clone(), leases[process].clone()));
+        tasks.spawn(client(sets[process].clone(), backends[process].leases.clone()));
     }
     if settings.has_shutdown {
-        let (actors, delay, grace) = (sets[0].clone(), run.time_below(200), run.time_below(150));
+        let actors = sets[0].clone();
+        let delay = run.time_below(300);
+        let grace = run.time_below(150) * (1 + 3 * run.below(2));
         tasks.spawn(async move {
             sleep(delay).await;
             shut_down(&actors, grace).await;
@@ -63,8 +99,11 @@ pub(super) async fn run(
     _ = timeout(patience(&run), tasks.join_all()).await;
 
     // All actors stop by themselves, so the last shutdown has nothing to lose. A cancelled step can outlast its instance.
-    let is_at_rest = || metrics.num_alive_tasks() <= tasks_at_rest;
-    eventually(&run, is_at_rest).await;
+    let is_at_rest = async || {
+        let is_empty = sets.iter().all(|actors| actors.stats().running == 0);
+        is_empty && metrics.num_alive_tasks() <= tasks_at_rest
+    };
+    let has_come_to_rest = eventually(&run, is_at_rest).await;
     for actors in &sets {
         shut_down(actors, patience(&run)).await;
     }
@@ -72,60 +111,84 @@ pub(super) async fn run(
     let totals = Vec::from_iter(sets.iter().map(|actors| actors.stats().into()));
     drop(sets);
 
-    let remains = || Remains {
+    let remains = async || Remains {
         messages: run.messages.count(),
         replies: run.replies.count(),
         actors: run.actors.count(),
         shared: run.shared.count(),
         tasks: metrics.num_alive_tasks() - other_tasks,
-        leases: leases.iter().map(|leases| leases.holdings().len()).sum(),
+        leases: backends[0].held().await,
     };
-    eventually(&run, || remains() == Remains::default()).await;
-    let Settings { is_exact, max_actors, .. } = settings;
-    History { is_exact, max_actors, totals, remains: remains(), entries: run.entries() }
-}
-
-fn patience(run: &Run) -> Duration {
-    if run.settings.is_exact { 300 * run.settings.term } else { PATIENCE }
-}
-
-/// Waits until a condition holds, or gives up and leaves the verdict to the oracle.
-async fn eventually(run: &Run, holds: impl Fn() -> bool) {
-    let deadline = Instant::now() + patience(run);
-    while !holds() && Instant::now() < deadline {
-        sleep(run.settings.term / 10).await;
+    eventually(&run, async || remains().await == Remains::default()).await;
+    History {
+        is_exact: settings.is_exact,
+        max_actors: settings.max_actors,
+        idle_timeout: settings.idle_timeout,
+        entries: run.entries(),
+        has_come_to_rest,
+        totals,
+        remains: remains().await,
     }
 }
 
-fn set(
-    run: &Arc<Run>,
-    process: usize,
-    leases: &Leases<Name>,
-    connections: &[Leases],
-) -> Actors<Erratic> {
+fn patience(run: &Run) -> Duration {
+    let Settings { is_exact, term, idle_timeout, outage, .. } = run.settings;
+    let outage = outage.map_or(Duration::ZERO, |outage| outage.length);
+    // An `on_stop` can send a message that starts another actor.
+    if is_exact { 300 * term + outage + 20 * idle_timeout } else { PATIENCE }
+}
+
+/// Waits until a condition holds, or gives up and leaves the verdict to the oracle. Returns whether it has held.
+async fn eventually(run: &Run, holds: impl AsyncFn() -> bool) -> bool {
+    let began = Instant::now();
+    while !holds().await {
+        if began.elapsed() > patience(run) {
+            return false;
+        }
+        sleep((run.settings.term + began.elapsed()) / 10).await;
+    }
+    true
+}
+
+fn set(run: &Arc<Run>, process: usize, backend: &Backend) -> Actors<Erratic> {
     let Settings { term, max_actors, mailbox_capacity, idle_timeout, .. } = run.settings;
     let reported = run.clone();
     let report = move |failure: &Failure<Name>| {
         let of = Target { process, key: key_of(&failure.key) };
-        reported.record(Event::Reported { of, step: failure.step });
+        reported.record(match failure.kind {
+            FailureKind::MessagesDropped { count, reason, .. } => {
+                Event::MessagesDropped { of, count: count as usize, reason }
+            }
+            FailureKind::TimerDropped { reason, .. } => Event::TimerDropped { of, reason },
+            ref kind => {
+                let is_cancelled = matches!(kind, FailureKind::Cancelled);
+                Event::Reported { of, step: failure.step, is_cancelled }
+            }
+        });
     };
-    let builder = Actors::builder("erratic", term)
+    let builder = Actors::builder(SET, term)
         .max_actors(max_actors)
         .mailbox_capacity(mailbox_capacity)
         .idle_timeout(idle_timeout)
         .on_failure(report);
-    let builder = match run.settings.processes {
-        1 => builder.leases(leases.clone()),
-        _ => builder.distributed(connections[process].clone(), address(process)),
+    let builder = match &backend.connection {
+        None => builder.leases(backend.leases.clone()),
+        Some(connection) => builder.distributed(connection.clone(), address(process)),
     };
     builder.build(Shared { run: run.clone(), process, _census: run.shared.clone() })
 }
 
 async fn shut_down(actors: &Actors<Erratic>, grace: Duration) {
     let Shared { ref run, process, .. } = *actors.shared();
-    run.record(Event::ShutdownBegan { process });
-    let failures = actors.shutdown(grace).await.map_or_else(|error| error.failures.len(), |()| 0);
-    run.record(Event::ShutdownEnded { process, failures });
+    run.record(Event::ShutdownBegan { process, grace });
+    let mut failed = Vec::new();
+    let mut lost = Losses::default();
+    if let Err(error) = actors.shutdown(grace).await {
+        failed.extend(error.failures.iter().map(|failure| key_of(&failure.key)));
+        lost.messages = error.lost_messages as usize;
+        lost.timers = error.lost_timers as usize;
+    }
+    run.record(Event::ShutdownEnded { process, failed, lost });
 }
 
 /// Acts at random. It awaits its calls in tasks of their own, so that mailboxes fill.
@@ -202,7 +265,7 @@ fn stop(actors: &Actors<Erratic>, to: Target) -> impl Future<Output = ()> + use<
     run.record(Event::StopAsked { id, to });
     let stopped = actors.stop::<Name>(&name_of(to.key));
     async move {
-        let is_ok = stopped.await.is_ok();
-        run.record(Event::StopEnded { id, is_ok });
+        let found = stopped.await.ok();
+        run.record(Event::StopEnded { id, found });
     }
 }

@@ -1,5 +1,7 @@
 //! Plants each kind of fault in a valid history, to show that the oracle rejects it.
 
+mod stories;
+
 use std::time::Duration;
 
 use leasehold_actors::{CallError, FailureKind, Step, StopReason};
@@ -8,9 +10,12 @@ use super::history::Event::{
     Began, Committed, Ended, Faulted, Reported, Running, Sending, Sent, ShutdownBegan,
     ShutdownEnded, Started, StopAsked, StopEnded, Stopping, TimerRang,
 };
-use super::history::{Entry, Event, History, Instance, Method, Outcome, Remains, Target, Totals};
-use super::oracle::{Rule, check};
-use crate::harness::ms;
+use super::history::{
+    Entry, Event, History, Instance, Losses, Method, Outcome, Remains, Target, Totals,
+};
+use super::oracle::check;
+use super::rules::Rule;
+use crate::harness::{ms, secs};
 
 const KEY: Target = Target { process: 0, key: 0 };
 const FIRST: Instance = Instance { target: KEY, token: 1 };
@@ -35,6 +40,10 @@ fn error(error: CallError, is_returned: bool) -> Outcome {
     Outcome::Error { error, is_returned }
 }
 
+fn failure(step: Step) -> Event {
+    Reported { of: KEY, step, is_cancelled: false }
+}
+
 /// Returns a history with one event per millisecond. The first instance fails, and its successor is stopped.
 fn valid() -> History {
     let events = [
@@ -48,28 +57,32 @@ fn valid() -> History {
         sending(LATE, Method::Call, Some(ms(5))),
         Sent { id: LATE },
         Started(FIRST),
+        commit(FIRST, Step::Start, None),
         Began { id: REPLIED, by: FIRST },
         commit(FIRST, Step::Message, Some(REPLIED)),
         Ended { id: REPLIED, outcome: Outcome::Replied(REPLIED) },
         Ended { id: LATE, outcome: error(CallError::NotBegun, true) },
         Began { id: FAILED, by: FIRST },
         Faulted(FIRST),
-        Reported { of: KEY, step: Step::Message },
+        failure(Step::Message),
         Ended { id: FAILED, outcome: error(CallError::Failed(FailureKind::Cancelled), false) },
         StopAsked { id: STOP, to: KEY },
         Started(SECOND),
+        commit(SECOND, Step::Start, None),
         Running(1),
         Began { id: ONE_WAY, by: SECOND },
         commit(SECOND, Step::Message, Some(ONE_WAY)),
         Stopping(SECOND, StopReason::Requested),
         commit(SECOND, Step::Stop, None),
-        StopEnded { id: STOP, is_ok: true },
-        ShutdownBegan { process: 0 },
-        ShutdownEnded { process: 0, failures: 0 },
+        StopEnded { id: STOP, found: Some(true) },
+        ShutdownBegan { process: 0, grace: secs(1) },
+        ShutdownEnded { process: 0, failed: vec![], lost: Losses::default() },
     ];
     History {
         is_exact: true,
         max_actors: 1,
+        idle_timeout: secs(1),
+        has_come_to_rest: true,
         entries: (0..).zip(events).map(|(at, event)| Entry { at: ms(at), event }).collect(),
         totals: vec![Totals { starts: 2, failures: 1, rejections: 1, ..Totals::default() }],
         remains: Remains::default(),
@@ -173,6 +186,7 @@ fn the_oracle_rejects_a_second_writer() {
 fn the_oracle_rejects_a_call_or_a_stop_that_never_ends() {
     assert_breaks(Rule::Ends, |it| it.remove(at!(Ended { id: FAILED, .. })));
     assert_breaks(Rule::Ends, |it| it.remove(at!(StopEnded { .. })));
+    assert_breaks(Rule::Ends, |it| it.has_come_to_rest = false);
 }
 
 #[test]
@@ -196,9 +210,9 @@ fn the_oracle_rejects_an_outcome_that_is_wrong_about_the_effect() {
 }
 
 #[test]
-fn the_oracle_rejects_an_error_or_a_loss_without_a_reason() {
+fn the_oracle_rejects_an_error_without_a_reason() {
     let start_failed = CallError::StartFailed(FailureKind::Cancelled);
-    for wrong in [CallError::NotRunning, CallError::Closed, start_failed] {
+    for wrong in [CallError::NotRunning, CallError::NotLocal, CallError::Closed, start_failed] {
         assert_breaks(Rule::Reason, |it| it.end(LATE, error(wrong.clone(), true)));
     }
     assert_breaks(Rule::Reason, |it| {
@@ -209,12 +223,11 @@ fn the_oracle_rejects_an_error_or_a_loss_without_a_reason() {
         it.replace(at!(Sending { id: LATE, .. }), sending(LATE, Method::Call, None));
     });
     assert_breaks(Rule::Reason, |it| it.remove(at!(Reported { .. })));
-    assert_breaks_if_exact(Rule::Reason, |it| it.remove(at!(Began { id: ONE_WAY, .. })));
 }
 
 #[test]
 fn the_oracle_rejects_a_max_wait_that_is_not_kept() {
-    for (position, id, limit) in [(0, REPLIED, ms(9)), (at!(Sending { id: LATE, .. }), LATE, ms(7))]
+    for (position, id, limit) in [(0, REPLIED, ms(9)), (at!(Sending { id: LATE, .. }), LATE, ms(8))]
     {
         let changed = sending(id, Method::Call, Some(limit));
         assert_breaks_if_exact(Rule::MaxWait, |it| it.replace(position, changed.clone()));
@@ -231,7 +244,7 @@ fn the_oracle_rejects_a_wrong_end_of_an_instance() {
     assert_breaks(Rule::Lifecycle, |it| it.remove(at!(Committed { step: Step::Stop, .. })));
     assert_breaks_if_exact(Rule::Lifecycle, |it| it.remove(at!(Faulted(_))));
     assert_breaks_if_exact(Rule::Lifecycle, |it| {
-        it.insert(at!(ShutdownEnded { .. }), Reported { of: KEY, step: Step::Stop });
+        it.insert(at!(ShutdownEnded { .. }), failure(Step::Stop));
     });
 }
 
@@ -253,7 +266,8 @@ fn the_oracle_rejects_each_wrong_metric() {
     assert_breaks(Rule::Stats, |it| it.totals[0].evictions = 2);
     assert_breaks(Rule::Stats, |it| it.totals[0].rejections = 0);
     assert_breaks(Rule::Stats, |it| it.totals[0].rejections = 2);
-    assert_breaks(Rule::Stats, |it| it.totals[0].lost_messages = 1);
+    assert_breaks(Rule::Stats, |it| it.totals[0].lost.messages = 1);
+    assert_breaks(Rule::Stats, |it| it.totals[0].lost.timers = 1);
 }
 
 #[test]

@@ -1,0 +1,461 @@
+//! A model of one key in one process: its one-way messages, its timer, and what must happen next.
+//!
+//! It replays an [exact](History::is_exact) history. All times count from the beginning of the run.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use leasehold_actors::{DropReason, Step, StopReason};
+
+use super::history::{Entry, Event, History, Method, Outcome, Request, Target};
+use super::rules::{Rule, Verdict, Violation, require};
+use crate::harness::{ms, secs};
+
+const HOUR: Duration = secs(3_600);
+const NEVER: Duration = Duration::MAX;
+const AT_ONCE: Duration = Duration::ZERO;
+
+/// What a run must reach for the rules of the model to be tested.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Situation {
+    MessageOutlivesFailedStart,
+    MessagesWaitForAnHour,
+    StopEndsTimerInBackoff,
+    TimerOutlivesFailure,
+    FailedTimerRunsAgain,
+    FailedStepChangesTimer,
+    StartFailsForAnHour,
+    TimerFailsForAnHour,
+    EvictionBesideTimer,
+    ShutdownRetriesStart,
+}
+
+/// Checks one key, and adds the situations that it gets into to `reached`.
+pub(super) fn check(history: &History, key: Target, reached: &mut BTreeSet<Situation>) -> Verdict {
+    let mut model = Model { history, key, position: 0, now: AT_ONCE, state: State::new(), reached };
+    for (position, entry) in history.entries.iter().enumerate() {
+        model.advance(position, entry).map_err(|Violation { rule, detail }| {
+            let detail = format!("{detail}, at entry {position}: {key:?} is in {:?}", model.state);
+            Violation { rule, detail }
+        })?;
+    }
+    Ok(())
+}
+
+/// When something is due. The jitter of a backoff makes that a range.
+#[derive(Clone, Copy, Debug)]
+struct Window {
+    earliest: Duration,
+    latest: Duration,
+}
+
+/// What the steps of a key have asked for.
+#[derive(Clone, Copy, Debug, Default)]
+struct Plan {
+    timer: Option<Window>,
+    wants_stop: bool,
+}
+
+#[derive(Debug, Default)]
+struct Running {
+    step: Option<Step>,
+    /// Replaces the key's plan if the step succeeds.
+    draft: Plan,
+    /// Whether `Actors::stop` has found this instance.
+    is_asked_to_stop: bool,
+    /// The messages that have begun although the timer was due.
+    ahead_of_timer: usize,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The time of the key's last event.
+    changed: Duration,
+    running: Option<Running>,
+    plan: Plan,
+    /// The messages that were posted, and have neither begun nor failed.
+    posted: BTreeSet<u32>,
+    /// The accepted one-way messages among them.
+    unread: BTreeSet<u32>,
+    /// Whether a pending `Actors::stop` will see its instance fail.
+    has_failing_stop: bool,
+
+    /// When a successor starts after a failure.
+    retry: Option<Window>,
+    /// The first of the failed starts since the last successful one.
+    start_fails_since: Option<Duration>,
+    /// The first of the failed runs of the timer.
+    timer_fails_since: Option<Duration>,
+    /// When the unread messages have waited long enough for a `start` that fails.
+    patience_ends: Option<Duration>,
+    /// The last failure must be followed by these reports, with `KeptFailing`.
+    gives_up_messages: bool,
+    gives_up_timer: bool,
+
+    /// The middle of the grace period, once a shutdown has begun.
+    half_grace: Duration,
+    /// The failures that the shutdown must return.
+    shutdown_failures: usize,
+}
+
+impl State {
+    fn new() -> Self {
+        Self { half_grace: NEVER, ..Self::default() }
+    }
+
+    fn is_closed(&self) -> bool {
+        self.half_grace != NEVER
+    }
+
+    /// Returns whether the key has something that needs a successor, even if no caller waits.
+    fn has_work(&self) -> bool {
+        self.plan.timer.is_some() || !self.unread.is_empty()
+    }
+
+    /// Returns whether an instance runs, and nobody has asked it to stop.
+    fn is_staying(&self) -> bool {
+        let stays = |it: &Running| it.step != Some(Step::Stop) && !it.is_asked_to_stop;
+        self.running.as_ref().is_some_and(stays)
+    }
+
+    /// Returns the time by which the key must have its next event.
+    fn deadline(&self) -> Duration {
+        if self.gives_up_messages || self.gives_up_timer {
+            return AT_ONCE;
+        }
+        let next = match &self.running {
+            None if self.is_closed() && self.unread.is_empty() && self.has_work() => AT_ONCE,
+            None => self.retry.map_or(NEVER, |retry| retry.latest),
+            Some(Running { step: Some(_), .. }) => NEVER,
+            Some(_) if !self.unread.is_empty() || !self.is_staying() || self.is_closed() => AT_ONCE,
+            Some(_) => self.plan.timer.map_or(NEVER, |timer| timer.latest),
+        };
+        if self.unread.is_empty() { next } else { next.min(self.half_grace) }
+    }
+
+    /// Forgets each streak of failures that no longer concerns anything.
+    fn forget_failures(&mut self) {
+        if self.plan.timer.is_none() {
+            self.timer_fails_since = None;
+        }
+        if !self.has_work() {
+            self.start_fails_since = None;
+            self.retry = None;
+        }
+    }
+}
+
+struct Model<'a> {
+    history: &'a History,
+    key: Target,
+    position: usize,
+    now: Duration,
+    state: State,
+    reached: &'a mut BTreeSet<Situation>,
+}
+
+impl Model<'_> {
+    fn advance(&mut self, position: usize, entry: &Entry) -> Verdict {
+        self.position = position;
+        self.now = entry.at;
+        let deadline = self.state.deadline().max(self.state.changed);
+        let is_on_time = self.now <= deadline.saturating_add(self.history.slack());
+        require!(OnTime, is_on_time, "its next event was due at {deadline:?}");
+
+        let key = self.key;
+        match entry.event {
+            Event::Sending { id, to, method, .. } if to == key => self.post(id, method),
+            Event::Ended { id, ref outcome } if self.state.posted.contains(&id) => {
+                self.end_post(id, outcome)?;
+            }
+            Event::StopAsked { id, to } if to == key => self.ask_to_stop(id),
+            Event::Started(by) if by.target == key => self.start()?,
+            Event::Began { id, by } if by.target == key => self.begin_message(id)?,
+            Event::TimerRang(by) if by.target == key => self.begin_timer()?,
+            Event::Stopping(by, reason) if by.target == key => self.begin_stop(reason)?,
+            Event::Requested(by, request) if by.target == key => self.request(request)?,
+            Event::Committed { by, step, .. } if by.target == key => self.commit(step)?,
+            Event::Reported { of, step, .. } if of == key => self.fail(step),
+            Event::MessagesDropped { of, count, reason } if of == key => {
+                self.drop_messages(count, reason)?;
+            }
+            Event::TimerDropped { of, reason } if of == key => self.drop_timer(reason)?,
+            Event::ShutdownBegan { process, grace } if process == key.process => self.close(grace),
+            Event::ShutdownEnded { process, ref failed, .. } if process == key.process => {
+                require!(Shutdown, !self.state.has_work(), "it has outlived the shutdown");
+                let returned = failed.iter().filter(|failed| **failed == key.key).count();
+                require!(Shutdown, returned == self.state.shutdown_failures, "{returned} failures");
+            }
+            Event::Stopping(by, StopReason::Evicted) if by.target.process == key.process => {
+                let rests = self.state.running.as_ref().is_some_and(|it| it.step.is_none());
+                self.note(Situation::EvictionBesideTimer, rests && self.state.plan.timer.is_some());
+                return Ok(());
+            }
+            _ => return Ok(()),
+        }
+        self.state.changed = self.now;
+        self.state.forget_failures();
+        Ok(())
+    }
+
+    fn note(&mut self, situation: Situation, is_reached: bool) {
+        if is_reached {
+            self.reached.insert(situation);
+        }
+    }
+
+    fn running(&mut self) -> Result<&mut Running, Violation> {
+        require!(Lifecycle, self.state.running.is_some(), "no instance runs");
+        Ok(self.state.running.as_mut().unwrap())
+    }
+
+    fn end_backoff(&mut self) {
+        if let Some(retry) = &mut self.state.retry {
+            *retry = Window { earliest: AT_ONCE, latest: retry.latest.min(self.now) };
+        }
+    }
+
+    fn post(&mut self, id: u32, method: Method) {
+        self.state.posted.insert(id);
+        if method == Method::Call && !self.state.is_closed() {
+            self.end_backoff();
+        }
+    }
+
+    fn end_post(&mut self, id: u32, outcome: &Outcome) -> Verdict {
+        if !matches!(outcome, Outcome::Accepted) {
+            self.state.posted.remove(&id);
+            return Ok(());
+        }
+        let is_local = self.state.is_staying() || !self.history.is_distributed();
+        require!(Local, is_local, "it has accepted a message");
+        self.state.unread.insert(id);
+        if self.state.start_fails_since.is_none() {
+            self.end_backoff();
+        }
+        Ok(())
+    }
+
+    fn ask_to_stop(&mut self, id: u32) {
+        // The result shows what becomes of the request.
+        let found = self.history.events().skip(self.position).find_map(|event| match *event {
+            Event::StopEnded { id: it, found } if it == id => found,
+            _ => None,
+        });
+        self.state.has_failing_stop |= found.is_none();
+        if let Some(running) = &mut self.state.running {
+            running.is_asked_to_stop = true;
+        } else if found == Some(false) {
+            let timer = self.state.plan.timer.take();
+            self.note(Situation::StopEndsTimerInBackoff, timer.is_some());
+        }
+        self.end_backoff();
+    }
+
+    fn close(&mut self, grace: Duration) {
+        if !self.state.is_closed() {
+            self.state.half_grace = self.now + grace / 2;
+            self.end_backoff();
+        }
+    }
+
+    fn start(&mut self) -> Verdict {
+        let earliest = self.state.retry.take().map_or(AT_ONCE, |retry| retry.earliest);
+        require!(Backoff, self.now >= earliest, "it has started before {earliest:?}");
+        let is_needed = !self.state.is_closed() || !self.state.posted.is_empty();
+        require!(Shutdown, is_needed, "it has started without a message");
+        self.note(Situation::TimerOutlivesFailure, self.state.plan.timer.is_some());
+        self.state.running = Some(Running::default());
+        self.begin(Step::Start)?;
+        Ok(())
+    }
+
+    fn begin(&mut self, step: Step) -> Result<&mut Running, Violation> {
+        let draft = self.state.plan;
+        let running = self.running()?;
+        running.step = Some(step);
+        running.draft = draft;
+        Ok(running)
+    }
+
+    fn begin_message(&mut self, id: u32) -> Verdict {
+        let is_posted = self.state.posted.remove(&id);
+        require!(Accounted, is_posted, "a message has begun after it was dropped");
+        self.state.unread.remove(&id);
+
+        let slack = self.history.slack();
+        let is_in_time = self.now <= self.state.half_grace.saturating_add(slack);
+        require!(Shutdown, is_in_time, "a message has begun in the second half of the grace");
+
+        let is_due = self.state.plan.timer.is_some_and(|timer| timer.latest + slack < self.now);
+        let running = self.begin(Step::Message)?;
+        running.ahead_of_timer = if is_due { running.ahead_of_timer + 1 } else { 0 };
+        require!(Timer, running.ahead_of_timer <= 1, "the timer has waited for two messages");
+        Ok(())
+    }
+
+    fn begin_timer(&mut self) -> Verdict {
+        let is_due = self.state.plan.timer.is_some_and(|timer| timer.earliest <= self.now);
+        require!(Timer, is_due, "the timer has run although it was not due");
+        self.note(Situation::FailedTimerRunsAgain, self.state.timer_fails_since.is_some());
+        let running = self.begin(Step::Timer)?;
+        running.draft.timer = None;
+        running.ahead_of_timer = 0;
+        Ok(())
+    }
+
+    fn begin_stop(&mut self, reason: StopReason) -> Verdict {
+        let Plan { timer, .. } = std::mem::take(&mut self.state.plan);
+        let is_on_purpose = matches!(reason, StopReason::Requested | StopReason::Shutdown);
+        require!(Timer, timer.is_none() || is_on_purpose, "it has stopped with a timer");
+        self.begin(Step::Stop)?;
+        Ok(())
+    }
+
+    fn request(&mut self, request: Request) -> Verdict {
+        let now = self.now;
+        let running = self.running()?;
+        let timer = &mut running.draft.timer;
+        match (request, *timer) {
+            (Request::SetTimerIfSooner(delay), Some(Window { earliest, latest })) => {
+                let due = now + delay;
+                *timer = Some(Window { earliest: earliest.min(due), latest: latest.min(due) });
+            }
+            (Request::SetTimer(delay) | Request::SetTimerIfSooner(delay), _) => {
+                *timer = Some(Window { earliest: now + delay, latest: now + delay });
+            }
+            (Request::CancelTimer, _) => *timer = None,
+            (Request::Stop, _) => running.draft.wants_stop = true,
+        }
+        Ok(())
+    }
+
+    fn commit(&mut self, step: Step) -> Verdict {
+        // In the grace period of a revocation, a step can still write. It then fails, as it cannot renew its lease.
+        let next = self.history.events().nth(self.position + 1);
+        if matches!(next, Some(&Event::Reported { of, step: it, .. }) if of == self.key && it == step)
+        {
+            return Ok(());
+        }
+
+        let running = self.running()?;
+        running.step = None;
+        let draft = running.draft;
+        match step {
+            Step::Start => {
+                self.state.start_fails_since = None;
+                let have_waited = self.state.patience_ends.take().is_some();
+                self.note(Situation::MessageOutlivesFailedStart, have_waited);
+            }
+            Step::Timer => self.state.timer_fails_since = None,
+            Step::Stop => {
+                self.state.running = None;
+                return Ok(());
+            }
+            _ => {}
+        }
+        self.state.plan = draft;
+        Ok(())
+    }
+
+    fn fail(&mut self, step: Step) {
+        let now = self.now;
+        let state = &mut self.state;
+        let failed = state.running.take();
+        let has_changed_timer = failed.is_some_and(|it| {
+            it.step == Some(Step::Message) && it.draft.timer.is_some() != state.plan.timer.is_some()
+        });
+
+        // A stop on purpose ends the timer, even if the instance fails first.
+        if std::mem::take(&mut state.has_failing_stop) || state.plan.wants_stop {
+            state.plan = Plan::default();
+        }
+
+        // The backoff is as long as this step has been failing, with jitter.
+        let lasted = match step {
+            Step::Start => now - *state.start_fails_since.get_or_insert(now),
+            Step::Timer => now - *state.timer_fails_since.get_or_insert(now),
+            _ => Duration::ZERO,
+        };
+        let backoff = lasted.clamp(ms(100), secs(10));
+        let window = Window { earliest: now + backoff / 2, latest: now + backoff };
+        state.gives_up_timer = state.plan.timer.is_some() && lasted >= HOUR;
+        if step == Step::Timer && state.plan.timer.is_some() {
+            state.plan.timer = Some(window);
+        }
+
+        state.retry = Some(match (step, state.unread.is_empty()) {
+            (Step::Start, true) => window,
+            (Step::Start, false) => {
+                let patience = self.history.idle_timeout.min(HOUR);
+                let end = *state.patience_ends.get_or_insert(now + patience);
+                state.gives_up_messages = now >= end;
+                let cut = if state.gives_up_messages { NEVER } else { end };
+                Window { earliest: window.earliest.min(cut), latest: window.latest.min(cut) }
+            }
+            // Unread calls need a successor at once too.
+            (_, true) => Window { earliest: AT_ONCE, ..window },
+            (_, false) => Window { earliest: AT_ONCE, latest: now },
+        });
+
+        let is_retried =
+            step == Step::Start && !state.unread.is_empty() && !state.gives_up_messages;
+        let is_closed = state.is_closed();
+        state.shutdown_failures += usize::from(is_closed && !is_retried);
+
+        let gives_up_timer = state.gives_up_timer;
+        self.note(Situation::FailedStepChangesTimer, has_changed_timer);
+        self.note(Situation::ShutdownRetriesStart, is_closed && is_retried);
+        self.note(Situation::StartFailsForAnHour, gives_up_timer && step == Step::Start);
+        self.note(Situation::TimerFailsForAnHour, gives_up_timer && step == Step::Timer);
+    }
+
+    fn drop_messages(&mut self, count: usize, reason: DropReason) -> Verdict {
+        let unread = std::mem::take(&mut self.state.unread);
+        require!(Accounted, count == unread.len(), "{count} were dropped, of {unread:?}");
+        self.state.posted.retain(|id| !unread.contains(id));
+        self.state.patience_ends = None;
+
+        let gives_up = std::mem::take(&mut self.state.gives_up_messages);
+        let has_reason = match reason {
+            DropReason::KeptFailing => gives_up,
+            DropReason::Elsewhere => self.runs_elsewhere(),
+            _ => self.now >= self.state.half_grace,
+        };
+        require!(Reason, has_reason, "messages were dropped with {reason:?}");
+        self.note(Situation::MessagesWaitForAnHour, gives_up && self.history.idle_timeout > HOUR);
+        Ok(())
+    }
+
+    fn drop_timer(&mut self, reason: DropReason) -> Verdict {
+        let timer = self.state.plan.timer.take();
+        require!(Timer, timer.is_some(), "a timer was dropped that was not set");
+
+        let gives_up = std::mem::take(&mut self.state.gives_up_timer);
+        let state = &self.state;
+        let has_reason = match reason {
+            DropReason::KeptFailing => gives_up,
+            DropReason::Elsewhere => self.runs_elsewhere(),
+            _ => state.is_closed() && state.running.is_none() && state.unread.is_empty(),
+        };
+        require!(Reason, has_reason, "the timer was dropped with {reason:?}");
+        Ok(())
+    }
+
+    /// Returns whether another process has an instance of the key at about this time.
+    fn runs_elsewhere(&self) -> bool {
+        let slack = self.history.slack();
+        let is_peer = |it: Target| it.key == self.key.key && it != self.key;
+        let mut peers = BTreeSet::new();
+        for Entry { at, event } in self.history.entries.iter() {
+            match *event {
+                Event::Started(by) if is_peer(by.target) && *at <= self.now + slack => {
+                    peers.insert(by.target);
+                }
+                _ if *at + slack < self.now => peers.retain(|peer| event.ends() != Some(*peer)),
+                _ => {}
+            }
+        }
+        !peers.is_empty()
+    }
+}

@@ -1,0 +1,409 @@
+//! Plants the faults that concern one-way messages and timers. Each test tells a valid story, and then changes one thing.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use leasehold_actors::{CallError, DropReason, FailureKind, Step, StopReason};
+
+use super::{KEY, commit, error, failure, sending, valid};
+use crate::harness::{ms, secs};
+use crate::simulation::history::Event::{
+    Began, Ended, Faulted, MessagesDropped, Reported, Requested, Running, Sent, ShutdownBegan,
+    ShutdownEnded, Started, StopAsked, StopEnded, Stopping, TimerDropped, TimerRang,
+};
+use crate::simulation::history::{
+    Entry, Event, History, Instance, Losses, Method, Outcome, Request, Target, Totals,
+};
+use crate::simulation::oracle::check;
+use crate::simulation::rules::Rule;
+
+/// Writes an exact history of `KEY`, in which time passes only by [`pass`](Self::pass).
+struct Story {
+    history: History,
+    now: Duration,
+    /// The latest instance.
+    by: Instance,
+    /// The messages that were accepted and have not begun.
+    unread: VecDeque<u32>,
+    next_id: u32,
+}
+
+impl Story {
+    /// Begins a story with so many processes, and an idle timeout of a second.
+    fn of(processes: usize) -> Self {
+        let totals = vec![Totals::default(); processes];
+        let history = History { entries: vec![], totals, ..valid() };
+        let by = Instance { target: KEY, token: 0 };
+        Self { history, now: Duration::ZERO, by, unread: VecDeque::new(), next_id: 0 }
+    }
+
+    /// Begins a story with an instance that has handled one message.
+    fn running() -> Self {
+        Self::of(1).send().start().succeed(Step::Start).handle()
+    }
+
+    /// Begins a story with an instance whose timer is due in half a second.
+    fn with_timer() -> Self {
+        Self::running().send().begin().ask(Request::SetTimer(ms(500))).succeed(Step::Message)
+    }
+
+    /// Begins a story with a message that waits, as `start` has just failed.
+    fn in_outage() -> Self {
+        Self::of(1).send().start().fail(Step::Start)
+    }
+
+    fn then(mut self, event: Event) -> Self {
+        self.history.entries.push(Entry { at: self.now, event });
+        self
+    }
+
+    fn pass(mut self, millis: u64) -> Self {
+        self.now += ms(millis);
+        self
+    }
+
+    fn post(mut self, method: Method, outcome: Outcome) -> Self {
+        let id = self.next_id;
+        self.next_id += 1;
+        self.then(sending(id, method, None)).then(Sent { id }).then(Ended { id, outcome })
+    }
+
+    fn send(mut self) -> Self {
+        self.unread.push_back(self.next_id);
+        self.post(Method::Send, Outcome::Accepted)
+    }
+
+    fn start(self) -> Self {
+        self.start_in(0)
+    }
+
+    fn start_in(mut self, process: usize) -> Self {
+        let by = Instance { target: Target { process, ..KEY }, token: self.by.token + 1 };
+        self.by = by;
+        self.history.totals[process].starts += 1;
+        self.then(Started(by))
+    }
+
+    fn begin(mut self) -> Self {
+        let event = Began { id: self.unread.pop_front().unwrap(), by: self.by };
+        self.then(event)
+    }
+
+    fn ring(self) -> Self {
+        let by = self.by;
+        self.then(TimerRang(by))
+    }
+
+    fn ask(self, request: Request) -> Self {
+        let by = self.by;
+        self.then(Requested(by, request))
+    }
+
+    fn succeed(self, step: Step) -> Self {
+        let by = self.by;
+        self.then(commit(by, step, None))
+    }
+
+    fn fail(mut self, step: Step) -> Self {
+        let by = self.by;
+        self.history.totals[0].failures += 1;
+        self.then(Faulted(by)).then(failure(step))
+    }
+
+    fn restart(self) -> Self {
+        self.start().succeed(Step::Start)
+    }
+
+    fn handle(self) -> Self {
+        self.begin().succeed(Step::Message)
+    }
+
+    fn begin_stop(self, reason: StopReason) -> Self {
+        let by = self.by;
+        self.then(Stopping(by, reason))
+    }
+
+    fn stop(self, reason: StopReason) -> Self {
+        self.begin_stop(reason).succeed(Step::Stop)
+    }
+
+    fn drop_messages(mut self, reason: DropReason) -> Self {
+        let count = self.unread.drain(..).count();
+        self.history.totals[0].lost.messages += count;
+        self.then(MessagesDropped { of: KEY, count, reason })
+    }
+
+    fn drop_timer(mut self, reason: DropReason) -> Self {
+        self.history.totals[0].lost.timers += 1;
+        self.then(TimerDropped { of: KEY, reason })
+    }
+
+    /// Begins a shutdown with a second of grace.
+    fn close(self) -> Self {
+        self.then(ShutdownBegan { process: 0, grace: secs(1) })
+    }
+
+    fn end_shutdown(self, failures: usize, lost: Losses) -> Self {
+        self.then(ShutdownEnded { process: 0, failed: vec![KEY.key; failures], lost })
+    }
+
+    fn verdict(self) -> Result<(), Rule> {
+        let history = self.then(Running(0)).history;
+        check(&history).map(drop).map_err(|violation| violation.rule)
+    }
+
+    #[track_caller]
+    fn is_valid(self) {
+        assert_eq!(self.verdict(), Ok(()));
+    }
+
+    #[track_caller]
+    fn breaks(self, rule: Rule) {
+        assert_eq!(self.verdict(), Err(rule));
+    }
+
+    /// Asserts that the story breaks this rule, even by what holds on real threads.
+    #[track_caller]
+    fn always_breaks(mut self, rule: Rule) {
+        self.history.is_exact = false;
+        self.breaks(rule);
+    }
+}
+
+/// Returns a story in which `start` fails for one message, at the latest moments, until this many milliseconds have passed.
+fn outage_of(millis: u64) -> Story {
+    let pauses = [100, 100, 200, 400].into_iter().chain([millis - 800]);
+    pauses.fold(Story::in_outage(), |story, pause| story.pass(pause).start().fail(Step::Start))
+}
+
+#[test]
+fn the_oracle_rejects_a_message_that_vanishes_or_is_reported_wrongly() {
+    let dropped = |of, count| MessagesDropped { of, count, reason: DropReason::KeptFailing };
+    outage_of(1_000).drop_messages(DropReason::KeptFailing).is_valid();
+    outage_of(1_000).always_breaks(Rule::Accounted);
+    outage_of(1_000).then(dropped(KEY, 2)).always_breaks(Rule::Accounted);
+    outage_of(1_000).then(dropped(Target { key: 1, ..KEY }, 1)).always_breaks(Rule::Accounted);
+    Story::running()
+        .stop(StopReason::Requested)
+        .then(dropped(KEY, 0))
+        .always_breaks(Rule::Accounted);
+
+    // The counts add up, but a drop takes all unread messages, and none of them begins later.
+    let first_is_dropped = outage_of(1_000).send().then(dropped(KEY, 1));
+    first_is_dropped.restart().handle().stop(StopReason::Requested).breaks(Rule::Accounted);
+    let second_vanishes = outage_of(1_000).then(dropped(KEY, 1)).send();
+    second_vanishes.restart().handle().stop(StopReason::Requested).breaks(Rule::Accounted);
+}
+
+#[test]
+fn the_oracle_rejects_messages_that_are_dropped_without_their_reason_or_too_late() {
+    for reason in [DropReason::KeptFailing, DropReason::Elsewhere, DropReason::Shutdown] {
+        Story::in_outage().drop_messages(reason).breaks(Rule::Reason);
+    }
+    outage_of(1_000).pass(50).drop_messages(DropReason::KeptFailing).breaks(Rule::OnTime);
+    outage_of(1_200).drop_messages(DropReason::KeptFailing).breaks(Rule::OnTime);
+}
+
+#[test]
+fn the_oracle_rejects_a_wrong_backoff() {
+    let recovers = |story: Story| story.restart().handle().stop(StopReason::Requested);
+    recovers(Story::in_outage().pass(50)).is_valid();
+    recovers(Story::in_outage().pass(100)).is_valid();
+    recovers(Story::in_outage().pass(40)).breaks(Rule::Backoff);
+    recovers(Story::in_outage().pass(110)).breaks(Rule::OnTime);
+
+    // It grows, and a one-way message does not end it.
+    let retry = |story: Story| story.pass(100).start().fail(Step::Start);
+    recovers(retry(retry(retry(Story::in_outage()))).pass(100)).breaks(Rule::Backoff);
+    let story = Story::in_outage().send().restart().handle().handle();
+    story.stop(StopReason::Requested).breaks(Rule::Backoff);
+
+    // A call and a stop do, and a failed handler has none.
+    let asked = || Story::in_outage().then(StopAsked { id: 9, to: KEY });
+    let stopped = StopEnded { id: 9, found: Some(true) };
+    recovers(asked()).then(stopped.clone()).is_valid();
+    recovers(asked().pass(50)).then(stopped).breaks(Rule::OnTime);
+    let called = |millis| {
+        let story = Story::in_outage().then(sending(9, Method::Call, None)).then(Sent { id: 9 });
+        let outcome = error(CallError::StartFailed(FailureKind::Cancelled), true);
+        story.pass(millis).start().fail(Step::Start).then(Ended { id: 9, outcome }).pass(100)
+    };
+    recovers(called(0)).is_valid();
+    recovers(called(50)).breaks(Rule::OnTime);
+    let failed = || Story::running().send().send().begin().fail(Step::Message);
+    recovers(failed()).is_valid();
+    recovers(failed().pass(50)).breaks(Rule::OnTime);
+}
+
+#[test]
+fn the_oracle_rejects_a_timer_that_is_early_late_or_not_set() {
+    let rings = |story: Story| story.ring().succeed(Step::Timer).stop(StopReason::Requested);
+    rings(Story::with_timer().pass(500)).is_valid();
+    rings(Story::with_timer().pass(490)).breaks(Rule::Timer);
+    rings(Story::with_timer().pass(510)).breaks(Rule::OnTime);
+    rings(Story::with_timer().pass(500).ring().succeed(Step::Timer)).breaks(Rule::Timer);
+
+    let changed = |request| Story::with_timer().send().begin().ask(request).succeed(Step::Message);
+    rings(changed(Request::CancelTimer).pass(500)).breaks(Rule::Timer);
+    rings(changed(Request::SetTimer(ms(600))).pass(500)).breaks(Rule::Timer);
+    rings(changed(Request::SetTimerIfSooner(ms(600))).pass(600)).breaks(Rule::OnTime);
+
+    let busy = || Story::with_timer().send().begin().pass(600).send().succeed(Step::Message);
+    rings(busy().handle()).is_valid();
+    rings(busy().send().handle().handle()).breaks(Rule::Timer);
+}
+
+#[test]
+fn the_oracle_rejects_a_timer_that_does_not_outlive_a_failure() {
+    let rings = |story: Story| story.ring().succeed(Step::Timer).stop(StopReason::Requested);
+    // The change of a step that fails does not count.
+    let failed =
+        || Story::with_timer().send().begin().ask(Request::CancelTimer).fail(Step::Message);
+    rings(failed().pass(100).restart().pass(400)).is_valid();
+    failed().pass(110).breaks(Rule::OnTime);
+    failed().pass(100).restart().pass(1_000).stop(StopReason::Idle).breaks(Rule::OnTime);
+    for reason in [DropReason::KeptFailing, DropReason::Elsewhere, DropReason::Shutdown] {
+        failed().drop_timer(reason).breaks(Rule::Reason);
+    }
+
+    // Nor does that of a step which has written in the grace period of a revocation.
+    let revoked = || {
+        let story = Story::with_timer().send().begin().ask(Request::CancelTimer);
+        let mut story = story.then(Event::Revoking { key: KEY.key }).succeed(Step::Message);
+        story.history.totals[0].failures += 1;
+        story.then(failure(Step::Message))
+    };
+    rings(revoked().pass(100).restart().pass(400)).is_valid();
+    revoked().pass(110).breaks(Rule::OnTime);
+
+    // A failed run is repeated after a backoff, even if a message starts the successor at once.
+    let failed =
+        || Story::with_timer().pass(500).ring().fail(Step::Timer).send().restart().handle();
+    rings(failed().pass(100)).is_valid();
+    rings(failed()).breaks(Rule::Timer);
+    rings(failed().pass(110)).breaks(Rule::OnTime);
+}
+
+#[test]
+fn the_oracle_rejects_a_timer_that_is_not_given_up_after_an_hour() {
+    for step in [Step::Start, Step::Timer] {
+        let attempt = |story: Story| match step {
+            Step::Start => story.start().fail(step),
+            _ => story.restart().ring().fail(step),
+        };
+        let fails_for = |time| {
+            let mut story = Story::with_timer().pass(500).send().begin().fail(Step::Message);
+            story = attempt(story);
+            let since = story.now;
+            while story.now - since < time {
+                story.now += (story.now - since).clamp(ms(100), secs(10));
+                story = attempt(story);
+            }
+            story
+        };
+        fails_for(secs(3_600)).drop_timer(DropReason::KeptFailing).is_valid();
+        fails_for(secs(3_580)).drop_timer(DropReason::KeptFailing).breaks(Rule::Reason);
+        fails_for(secs(3_620)).drop_timer(DropReason::KeptFailing).breaks(Rule::OnTime);
+    }
+}
+
+#[test]
+fn the_oracle_rejects_a_timer_that_outlives_a_stop() {
+    let rings = |story: Story| {
+        let story = story.send().restart().handle().pass(500);
+        story.ring().succeed(Step::Timer).stop(StopReason::Requested)
+    };
+    let begun = || Story::with_timer().send().begin();
+    let ask = StopAsked { id: 9, to: KEY };
+    let end = |found| StopEnded { id: 9, found };
+    rings(begun().fail(Step::Message)).is_valid();
+
+    let stopped = Story::with_timer().stop(StopReason::Requested);
+    let failed_to_stop = Story::with_timer().begin_stop(StopReason::Requested).fail(Step::Stop);
+    let wanted_to = begun().ask(Request::Stop).succeed(Step::Message).fail(Step::Waiting);
+    let was_asked = begun().then(ask.clone()).fail(Step::Message).then(end(None));
+    let in_backoff = begun().fail(Step::Message).then(ask).then(end(Some(false)));
+    for story in [stopped, failed_to_stop, wanted_to, was_asked, in_backoff] {
+        rings(story).breaks(Rule::Timer);
+    }
+    let stopped = Story::with_timer().close().stop(StopReason::Shutdown);
+    stopped.drop_timer(DropReason::Shutdown).breaks(Rule::Timer);
+}
+
+#[test]
+fn the_oracle_rejects_an_eviction_or_an_idle_stop_with_a_timer() {
+    for reason in [StopReason::Evicted, StopReason::Idle] {
+        Story::with_timer().stop(reason).always_breaks(Rule::Timer);
+        let inherited = Story::with_timer().send().begin().fail(Step::Message).restart();
+        inherited.stop(reason).breaks(Rule::Timer);
+    }
+}
+
+#[test]
+fn the_oracle_rejects_a_distributed_set_that_is_wrong_about_where_a_key_runs() {
+    let starting = || Story::of(2).post(Method::Call, Outcome::Dropped).start();
+    let rejects = |story: Story| story.post(Method::Send, error(CallError::NotLocal, true));
+    let handles = |story: Story| story.succeed(Step::Start).handle().stop(StopReason::Requested);
+    handles(starting().send()).is_valid();
+    handles(rejects(Story::of(2)).start().send()).is_valid();
+    handles(Story::of(2).send().start()).breaks(Rule::Local);
+    let stopping = starting().succeed(Step::Start).begin_stop(StopReason::Requested);
+    handles(stopping.send().succeed(Step::Stop).start()).breaks(Rule::Local);
+
+    let peer_runs = || starting().send().fail(Step::Start).start_in(1).succeed(Step::Start);
+    let elsewhere = |story: Story| story.pass(100).drop_messages(DropReason::Elsewhere);
+    elsewhere(peer_runs()).stop(StopReason::Requested).is_valid();
+    elsewhere(peer_runs().stop(StopReason::Requested)).breaks(Rule::Reason);
+}
+
+#[test]
+fn the_oracle_rejects_a_shutdown_that_does_not_keep_its_schedule() {
+    let ends = |story: Story| story.succeed(Step::Message).stop(StopReason::Shutdown);
+    let stopping = || Story::running().close().begin_stop(StopReason::Shutdown);
+    let cancelled = |millis| {
+        let mut story = stopping().pass(millis);
+        story.history.totals[0].failures += 1;
+        story.then(Reported { of: KEY, step: Step::Stop, is_cancelled: true })
+    };
+    cancelled(1_000).end_shutdown(1, Losses::default()).is_valid();
+    cancelled(990).end_shutdown(1, Losses::default()).breaks(Rule::Shutdown);
+    cancelled(1_010).end_shutdown(1, Losses::default()).breaks(Rule::Shutdown);
+    stopping().pass(900).then(failure(Step::Stop)).breaks(Rule::Lifecycle);
+
+    let busy = || Story::running().send().send().begin().close();
+    ends(busy().pass(500).drop_messages(DropReason::Shutdown)).is_valid();
+    ends(busy().pass(490).drop_messages(DropReason::Shutdown)).breaks(Rule::Reason);
+    ends(busy().pass(510).drop_messages(DropReason::Shutdown)).breaks(Rule::OnTime);
+    let too_late = Story::running().send().begin().close().pass(510);
+    ends(too_late.send().succeed(Step::Message).begin()).breaks(Rule::Shutdown);
+    Story::running().close().pass(10).stop(StopReason::Shutdown).breaks(Rule::OnTime);
+
+    let in_backoff = || Story::with_timer().send().begin().fail(Step::Message).close();
+    in_backoff().drop_timer(DropReason::Shutdown).is_valid();
+    in_backoff().pass(10).drop_timer(DropReason::Shutdown).breaks(Rule::OnTime);
+    in_backoff().restart().stop(StopReason::Shutdown).breaks(Rule::Shutdown);
+    in_backoff().end_shutdown(0, Losses::default()).breaks(Rule::Shutdown);
+}
+
+#[test]
+fn the_oracle_rejects_a_shutdown_that_is_wrong_about_its_losses() {
+    let lossy = || {
+        let story = Story::with_timer().send().send().begin().close().pass(500);
+        story
+            .drop_messages(DropReason::Shutdown)
+            .fail(Step::Message)
+            .drop_timer(DropReason::Shutdown)
+    };
+    lossy().end_shutdown(1, Losses { messages: 1, timers: 1 }).is_valid();
+    lossy().end_shutdown(0, Losses { messages: 1, timers: 1 }).breaks(Rule::Shutdown);
+    lossy().end_shutdown(1, Losses { messages: 0, timers: 1 }).breaks(Rule::Shutdown);
+    lossy().end_shutdown(1, Losses { messages: 1, timers: 0 }).breaks(Rule::Shutdown);
+
+    // A failed start that is retried has lost nothing.
+    let retried = || {
+        let story = Story::in_outage().close().start().fail(Step::Start);
+        story.pass(100).restart().handle().stop(StopReason::Shutdown)
+    };
+    retried().end_shutdown(0, Losses::default()).is_valid();
+    retried().end_shutdown(1, Losses::default()).breaks(Rule::Shutdown);
+}
