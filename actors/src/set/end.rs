@@ -33,6 +33,9 @@ impl<A: Actor> Set<A> {
         }
         if state.will_stop() {
             state.timer = None;
+            if let Some(streaks) = &mut state.streaks {
+                streaks.forget_timer();
+            }
         }
         let epoch = state.advance_epoch();
         let mut ended = mem::replace(&mut state.activation, Activation::new());

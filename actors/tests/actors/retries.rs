@@ -128,6 +128,24 @@ fn failures_that_are_hours_apart_do_not_drop_a_timer() {
     });
 }
 
+#[test]
+fn a_timer_does_not_inherit_the_failures_of_one_that_was_stopped() {
+    paused_for(2 * HOUR, async {
+        let actors = for_hours();
+        actors.shared().script("a", Step::Start, Act::SetTimer(secs(60)));
+        actors.shared().script("a", Step::Timer, Act::Fail);
+        actors.send("a", Act::Nothing).unwrap();
+        sleep(HOUR).await;
+
+        // The message keeps the mailbox, and its instance sets a timer in `start`.
+        drop(actors.stop("a"));
+        actors.send("a", Act::Nothing).unwrap();
+        sleep(secs(600)).await;
+        assert_eq!(actors.shared().dropped_timers("a"), []);
+        assert!(actors.contains("a"));
+    });
+}
+
 /// Returns a set in which `a` has a timer, and waits for the backoff of a failed message.
 async fn in_a_backoff() -> Actors<Probe> {
     let actors = probes();
