@@ -340,6 +340,12 @@ fn the_oracle_rejects_an_eviction_or_an_idle_stop_with_a_timer() {
 }
 
 #[test]
+fn the_oracle_rejects_a_step_after_a_reported_failure() {
+    let revoked = Story::running().then(Event::Revoking { key: KEY.key });
+    revoked.then(failure(Step::Waiting)).send().handle().breaks(Rule::Lifecycle);
+}
+
+#[test]
 fn the_oracle_rejects_a_distributed_set_that_is_wrong_about_where_a_key_runs() {
     let starting = || Story::of(2).post(Method::Call, Outcome::Dropped).start();
     let rejects = |story: Story| story.post(Method::Send, error(CallError::NotLocal, true));
