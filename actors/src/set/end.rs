@@ -6,6 +6,8 @@
 use std::mem;
 use std::sync::Arc;
 
+use tokio::sync::oneshot;
+
 use super::Set;
 use super::handover::{End, Handover, Rejected, drop_reason};
 use crate::actor::Actor;
@@ -17,6 +19,18 @@ use crate::mailbox::inbox::StopOutcome;
 use crate::mailbox::{Action, Mailbox, State};
 use crate::panics::contain;
 
+/// An instance that has left its mailbox, and all who must be told once the locks are released.
+struct Ended<A: Actor> {
+    activation: Activation<A>,
+    /// The step that it was in.
+    step: Step,
+    outcome: StopOutcome,
+    /// The message in whose span a failure is reported.
+    culprit: Option<SharedEnvelope<A>>,
+    handover: Handover<A>,
+    stop_requests: Vec<oneshot::Sender<StopOutcome>>,
+}
+
 impl<A: Actor> Set<A> {
     /// Ends the instance of a mailbox if `is_meant`. Then starts a successor, or removes the mailbox.
     pub(super) fn end_if(
@@ -25,68 +39,40 @@ impl<A: Actor> Set<A> {
         is_meant: impl FnOnce(&State<A>) -> bool,
         end: &End,
     ) {
-        // 1. Take the activation out. Its task can change nothing from now on. A stop on purpose ends the timer.
+        // 1. Take the instance out. Its task can change nothing from now on.
         let mut stripe = self.directory.stripe(mailbox.hash);
         let mut state = mailbox.state.lock();
         if state.is_removed || !is_meant(&state) {
             return;
         }
-        if state.will_stop() {
-            state.timer = None;
-            if let Some(streaks) = &mut state.streaks {
-                streaks.forget_timer();
-            }
-        }
-        let epoch = state.advance_epoch();
-        let mut ended = mem::replace(&mut state.activation, Activation::new());
-
-        // 2. A message that was chosen and has not begun is unread again. A failure settles all requests to stop.
-        let unbegun = ended.current.take_if(|envelope| envelope.recall(epoch));
-        let step = if unbegun.is_some() { Step::Waiting } else { ended.step };
-        let outcome = outcome_of(end, step);
-        let mut stop_requests = state.inbox.settle_stop_requests(&outcome);
-        if let Some(envelope) = unbegun {
-            state.inbox.put_back(envelope);
-        }
-
-        if step == Step::Message {
-            // Or a backlog of messages that all fail would starve the timer.
-            state.activation.turn = Turn::Timer;
-        }
-
-        // 3. Decide what is given up. Record it under the locks, so that a shutdown finds either that or the instance.
-        let culprit = match step {
-            Step::Start => state.inbox.iter().next().cloned(),
-            _ => ended.current.clone(),
-        };
-        let Handover { rejected, dropped_timer, backoff } =
-            self.hand_over(&mut state, mailbox.hash, step, end);
-        stop_requests.append(&mut state.inbox.settle_stop_requests(&outcome));
+        let ended = self.take_out(&mut state, mailbox.hash, end);
         let has_successor = state.inbox.has_message() || state.timer.is_some();
-        self.counters.lost_messages.add(rejected.one_way_count());
-        self.counters.lost_timers.add(dropped_timer.is_some().into());
-        if let StopOutcome::Failed(fault) = &outcome {
+
+        // 2. Record the losses under the locks, so that a shutdown finds either them or the instance.
+        self.counters.lost_messages.add(ended.handover.rejected.one_way_count());
+        self.counters.lost_timers.add(ended.handover.dropped_timer.is_some().into());
+        if let StopOutcome::Failed(fault) = &ended.outcome {
             self.record_failure(mailbox, fault, has_successor);
         }
 
-        // 4. Keep the mailbox and the slot for a successor, or give both up.
+        // 3. Keep the mailbox and the slot for a successor, or give both up.
         let mut action = Action::None;
         let mut waiter = None;
         if has_successor {
-            action = match backoff {
+            action = match ended.handover.backoff {
                 Some(delay) => state.back_off(delay),
                 None => state.schedule_start(&self.watchdog),
             };
         } else {
             stripe.remove(mailbox);
             state.is_removed = true;
-            waiter = self.give_up_slot(&ended, end);
+            waiter = self.give_up_slot(&ended.activation, end);
         }
         drop(state);
         drop(stripe);
 
-        // 5. Cancel the step, and start the successor or the waiter.
-        if let Some(task) = &ended.task {
+        // 4. Cancel the step, and start the successor or the waiter.
+        if let Some(task) = &ended.activation.task {
             task.abort.abort();
         }
         self.perform(mailbox, action);
@@ -94,27 +80,68 @@ impl<A: Actor> Set<A> {
             self.give_slot(waiter);
         }
 
-        // 6. Report, and tell those who wait. This runs the user's code, so it comes last.
+        // 5. Tell those who wait. This runs the user's code, so it comes last.
+        self.announce(mailbox, ended);
+        contain(|| drop(waiter));
+
+        // 6. Let a shutdown finish.
+        if !has_successor {
+            self.count_removed_mailbox();
+        }
+    }
+
+    /// Replaces the activation, and leaves in the mailbox only what a successor inherits.
+    fn take_out(&self, state: &mut State<A>, hash: u64, end: &End) -> Ended<A> {
+        // 1. A stop on purpose ends the timer.
+        if state.will_stop() {
+            state.timer = None;
+            if let Some(streaks) = &mut state.streaks {
+                streaks.forget_timer();
+            }
+        }
+        let epoch = state.advance_epoch();
+        let mut activation = mem::replace(&mut state.activation, Activation::new());
+
+        // 2. A message that was chosen and has not begun is unread again. A failure settles all requests to stop.
+        let unbegun = activation.current.take_if(|envelope| envelope.recall(epoch));
+        let step = if unbegun.is_some() { Step::Waiting } else { activation.step };
+        let outcome = outcome_of(end, step);
+        let mut stop_requests = state.inbox.settle_stop_requests(&outcome);
+        if let Some(envelope) = unbegun {
+            state.inbox.put_back(envelope);
+        }
+        if step == Step::Message {
+            // Or a backlog of messages that all fail would starve the timer.
+            state.activation.turn = Turn::Timer;
+        }
+
+        // 3. Remove what is given up. That can settle further requests.
+        let culprit = match step {
+            Step::Start => state.inbox.iter().next().cloned(),
+            _ => activation.current.clone(),
+        };
+        let handover = self.hand_over(state, hash, step, end);
+        stop_requests.append(&mut state.inbox.settle_stop_requests(&outcome));
+        Ended { activation, step, outcome, culprit, handover, stop_requests }
+    }
+
+    /// Reports what has failed or was dropped, and completes the calls and the requests to stop. The caller holds no lock.
+    fn announce(&self, mailbox: &Mailbox<A>, ended: Ended<A>) {
+        let Ended { activation, step, outcome, culprit, handover, stop_requests } = ended;
         if let StopOutcome::Failed(fault) = &outcome {
             self.report(mailbox, fault, culprit.as_ref());
-            if let Some(current) = &ended.current {
+            if let Some(current) = &activation.current {
                 current.fail(CallError::Failed(fault.kind.clone()));
             }
         }
         contain(|| drop(culprit));
-        self.reject(mailbox, step, rejected);
-        if let Some(reason) = dropped_timer {
+        self.reject(mailbox, step, handover.rejected);
+        if let Some(reason) = handover.dropped_timer {
             self.report(mailbox, &Fault { step, kind: FailureKind::TimerDropped { reason } }, None);
         }
-        contain(|| drop(ended));
-        contain(|| drop(waiter));
+        contain(|| drop(activation));
         for request in stop_requests {
             contain(|| _ = request.send(outcome.clone()));
-        }
-
-        // 7. Let a shutdown finish.
-        if !has_successor {
-            self.count_removed_mailbox();
         }
     }
 
