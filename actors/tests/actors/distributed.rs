@@ -23,7 +23,11 @@ fn set(name: &str, process: &Process<String>, address: &str) -> Actors<Probe> {
 
 /// Returns two sets. `a` runs `here`, and has handled one message.
 async fn pair() -> Pair {
-    let cluster = Cluster::new(Timing::new(PROMISE).unwrap(), 7);
+    pair_with_seed(7).await
+}
+
+async fn pair_with_seed(seed: u64) -> Pair {
+    let cluster = Cluster::new(Timing::new(PROMISE).unwrap(), seed);
     let processes = [cluster.process(), cluster.process()];
     let here = set("probes", &processes[0], "here:80");
     let there = set("probes", &processes[1], "there:80");
@@ -146,29 +150,36 @@ fn a_one_way_message_is_accepted_only_where_its_actor_runs() {
 
 #[test]
 fn a_successor_learns_soon_that_a_peer_has_its_key_and_reports_what_it_drops() {
-    paused(async {
-        let Pair { cluster, processes, here, .. } = pair().await;
-        on_cluster(&cluster, async {
-            // The peer queues for the key, so it gets that before the successor.
-            let peer = processes[1].leases().scope::<Name>("probes").unwrap();
-            let _peer = tokio::spawn(peer.holder("there:80", 60 * TERM).acquire(Name::of("a")));
-            here.call("a", Act::SetTimer(secs(60))).await.unwrap();
-            sleep(TERM).await;
+    for seed in 0..16 {
+        for fault in [Act::Fail, Act::Hang] {
+            paused(async {
+                let pair = pair_with_seed(seed).await;
+                on_cluster(&pair.cluster, lose_the_key_to_a_peer(&pair, fault)).await;
+            });
+        }
+    }
+}
 
-            let hung = here.call("a", Act::Hang);
-            let unread = here.call("a", Act::Nothing);
-            here.send("a", Act::Nothing).unwrap();
-            hung.await.unwrap_err();
-            let origin = Instant::now();
-            assert_matches!(unread.await, Err(CallError::Elsewhere { address, .. }) if &*address == "there:80");
-            assert!(origin.elapsed() < TERM / 2, "{:?}", origin.elapsed());
+async fn lose_the_key_to_a_peer(Pair { processes, here, .. }: &Pair, fault: Act) {
+    // The peer queues for the key, so it gets that before the successor.
+    let peer = processes[1].leases().scope::<Name>("probes").unwrap();
+    let _peer = tokio::spawn(peer.holder("there:80", 60 * TERM).acquire(Name::of("a")));
+    here.call("a", Act::SetTimer(secs(60))).await.unwrap();
+    sleep(TERM).await;
 
-            assert_eq!(here.shared().dropped_messages("a"), [(1, DropReason::Elsewhere)]);
-            assert_eq!(here.shared().dropped_timers("a"), [DropReason::Elsewhere]);
-            assert!(!here.contains("a"));
-        })
-        .await;
-    });
+    // If the successor's request overtakes its predecessor's release, it is told that this process has the key.
+    processes[0].faults().set(Trouble::none().delay(ms(40)));
+    let failed = here.call("a", fault);
+    let unread = here.call("a", Act::Nothing);
+    here.send("a", Act::Nothing).unwrap();
+    failed.await.unwrap_err();
+    let origin = Instant::now();
+    assert_matches!(unread.await, Err(CallError::Elsewhere { address, .. }) if &*address == "there:80");
+    assert!(origin.elapsed() < TERM / 2, "{:?}", origin.elapsed());
+
+    assert_eq!(here.shared().dropped_messages("a"), [(1, DropReason::Elsewhere)]);
+    assert_eq!(here.shared().dropped_timers("a"), [DropReason::Elsewhere]);
+    assert!(!here.contains("a"));
 }
 
 #[test]
