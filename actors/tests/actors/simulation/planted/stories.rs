@@ -153,7 +153,7 @@ impl Story {
     }
 
     #[track_caller]
-    fn is_valid(self) {
+    fn assert_valid(self) {
         assert_eq!(self.verdict(), Ok(()));
     }
 
@@ -179,7 +179,7 @@ fn outage_of(millis: u64) -> Story {
 #[test]
 fn the_oracle_rejects_a_message_that_vanishes_or_is_reported_wrongly() {
     let dropped = |of, count| MessagesDropped { of, count, reason: DropReason::KeptFailing };
-    outage_of(1_000).drop_messages(DropReason::KeptFailing).is_valid();
+    outage_of(1_000).drop_messages(DropReason::KeptFailing).assert_valid();
     outage_of(1_000).always_breaks(Rule::Accounted);
     outage_of(1_000).then(dropped(KEY, 2)).always_breaks(Rule::Accounted);
     outage_of(1_000).then(dropped(Target { key: 1, ..KEY }, 1)).always_breaks(Rule::Accounted);
@@ -207,8 +207,8 @@ fn the_oracle_rejects_messages_that_are_dropped_without_their_reason_or_too_late
 #[test]
 fn the_oracle_rejects_a_wrong_backoff() {
     let recovers = |story: Story| story.restart().handle().stop(StopReason::Requested);
-    recovers(Story::in_outage().pass(50)).is_valid();
-    recovers(Story::in_outage().pass(100)).is_valid();
+    recovers(Story::in_outage().pass(50)).assert_valid();
+    recovers(Story::in_outage().pass(100)).assert_valid();
     recovers(Story::in_outage().pass(40)).breaks(Rule::Backoff);
     recovers(Story::in_outage().pass(110)).breaks(Rule::OnTime);
 
@@ -221,24 +221,24 @@ fn the_oracle_rejects_a_wrong_backoff() {
     // A call and a stop do, and a failed handler has none.
     let asked = || Story::in_outage().then(StopAsked { id: 9, to: KEY });
     let stopped = StopEnded { id: 9, found: Some(true) };
-    recovers(asked()).then(stopped.clone()).is_valid();
+    recovers(asked()).then(stopped.clone()).assert_valid();
     recovers(asked().pass(50)).then(stopped).breaks(Rule::OnTime);
     let called = |millis| {
         let story = Story::in_outage().then(sending(9, Method::Call, None)).then(Sent { id: 9 });
         let outcome = error(CallError::StartFailed(FailureKind::Cancelled), true);
         story.pass(millis).start().fail(Step::Start).then(Ended { id: 9, outcome }).pass(100)
     };
-    recovers(called(0)).is_valid();
+    recovers(called(0)).assert_valid();
     recovers(called(50)).breaks(Rule::OnTime);
     let failed = || Story::running().send().send().begin().fail(Step::Message);
-    recovers(failed()).is_valid();
+    recovers(failed()).assert_valid();
     recovers(failed().pass(50)).breaks(Rule::OnTime);
 }
 
 #[test]
 fn the_oracle_rejects_a_timer_that_is_early_late_or_not_set() {
     let rings = |story: Story| story.ring().succeed(Step::Timer).stop(StopReason::Requested);
-    rings(Story::with_timer().pass(500)).is_valid();
+    rings(Story::with_timer().pass(500)).assert_valid();
     rings(Story::with_timer().pass(490)).breaks(Rule::Timer);
     rings(Story::with_timer().pass(510)).breaks(Rule::OnTime);
     rings(Story::with_timer().pass(500).ring().succeed(Step::Timer)).breaks(Rule::Timer);
@@ -249,7 +249,7 @@ fn the_oracle_rejects_a_timer_that_is_early_late_or_not_set() {
     rings(changed(Request::SetTimerIfSooner(ms(600))).pass(600)).breaks(Rule::OnTime);
 
     let busy = || Story::with_timer().send().begin().pass(600).send().succeed(Step::Message);
-    rings(busy().handle()).is_valid();
+    rings(busy().handle()).assert_valid();
     rings(busy().send().handle().handle()).breaks(Rule::Timer);
 }
 
@@ -259,7 +259,7 @@ fn the_oracle_rejects_a_timer_that_does_not_outlive_a_failure() {
     // The change of a step that fails does not count.
     let failed =
         || Story::with_timer().send().begin().ask(Request::CancelTimer).fail(Step::Message);
-    rings(failed().pass(100).restart().pass(400)).is_valid();
+    rings(failed().pass(100).restart().pass(400)).assert_valid();
     failed().pass(110).breaks(Rule::OnTime);
     failed().pass(100).restart().pass(1_000).stop(StopReason::Idle).breaks(Rule::OnTime);
     for reason in [DropReason::KeptFailing, DropReason::Elsewhere, DropReason::Shutdown] {
@@ -273,13 +273,13 @@ fn the_oracle_rejects_a_timer_that_does_not_outlive_a_failure() {
         story.history.totals[0].failures += 1;
         story.then(failure(Step::Message))
     };
-    rings(revoked().pass(100).restart().pass(400)).is_valid();
+    rings(revoked().pass(100).restart().pass(400)).assert_valid();
     revoked().pass(110).breaks(Rule::OnTime);
 
     // A failed run is repeated after a backoff, even if a message starts the successor at once.
     let failed =
         || Story::with_timer().pass(500).ring().fail(Step::Timer).send().restart().handle();
-    rings(failed().pass(100)).is_valid();
+    rings(failed().pass(100)).assert_valid();
     rings(failed()).breaks(Rule::Timer);
     rings(failed().pass(110)).breaks(Rule::OnTime);
 }
@@ -301,7 +301,7 @@ fn the_oracle_rejects_a_timer_that_is_not_given_up_after_an_hour() {
             }
             story
         };
-        fails_for(secs(3_600)).drop_timer(DropReason::KeptFailing).is_valid();
+        fails_for(secs(3_600)).drop_timer(DropReason::KeptFailing).assert_valid();
         fails_for(secs(3_580)).drop_timer(DropReason::KeptFailing).breaks(Rule::Reason);
         fails_for(secs(3_620)).drop_timer(DropReason::KeptFailing).breaks(Rule::OnTime);
     }
@@ -316,7 +316,7 @@ fn the_oracle_rejects_a_timer_that_outlives_a_stop() {
     let begun = || Story::with_timer().send().begin();
     let ask = StopAsked { id: 9, to: KEY };
     let end = |found| StopEnded { id: 9, found };
-    rings(begun().fail(Step::Message)).is_valid();
+    rings(begun().fail(Step::Message)).assert_valid();
 
     let stopped = Story::with_timer().stop(StopReason::Requested);
     let failed_to_stop = Story::with_timer().begin_stop(StopReason::Requested).fail(Step::Stop);
@@ -350,15 +350,15 @@ fn the_oracle_rejects_a_distributed_set_that_is_wrong_about_where_a_key_runs() {
     let starting = || Story::of(2).post(Method::Call, Outcome::Dropped).start();
     let rejects = |story: Story| story.post(Method::Send, error(CallError::NotLocal, true));
     let handles = |story: Story| story.succeed(Step::Start).handle().stop(StopReason::Requested);
-    handles(starting().send()).is_valid();
-    handles(rejects(Story::of(2)).start().send()).is_valid();
+    handles(starting().send()).assert_valid();
+    handles(rejects(Story::of(2)).start().send()).assert_valid();
     handles(Story::of(2).send().start()).breaks(Rule::Local);
     let stopping = starting().succeed(Step::Start).begin_stop(StopReason::Requested);
     handles(stopping.send().succeed(Step::Stop).start()).breaks(Rule::Local);
 
     let peer_runs = || starting().send().fail(Step::Start).start_in(1).succeed(Step::Start);
     let elsewhere = |story: Story| story.pass(100).drop_messages(DropReason::Elsewhere);
-    elsewhere(peer_runs()).stop(StopReason::Requested).is_valid();
+    elsewhere(peer_runs()).stop(StopReason::Requested).assert_valid();
     elsewhere(peer_runs().stop(StopReason::Requested)).breaks(Rule::Reason);
 }
 
@@ -371,13 +371,13 @@ fn the_oracle_rejects_a_shutdown_that_does_not_keep_its_schedule() {
         story.history.totals[0].failures += 1;
         story.then(Reported { of: KEY, step: Step::Stop, is_cancelled: true })
     };
-    cancelled(1_000).end_shutdown(1, Losses::default()).is_valid();
+    cancelled(1_000).end_shutdown(1, Losses::default()).assert_valid();
     cancelled(990).end_shutdown(1, Losses::default()).breaks(Rule::Shutdown);
     cancelled(1_010).end_shutdown(1, Losses::default()).breaks(Rule::Shutdown);
     stopping().pass(900).then(failure(Step::Stop)).breaks(Rule::Lifecycle);
 
     let busy = || Story::running().send().send().begin().close();
-    ends(busy().pass(500).drop_messages(DropReason::Shutdown)).is_valid();
+    ends(busy().pass(500).drop_messages(DropReason::Shutdown)).assert_valid();
     ends(busy().pass(490).drop_messages(DropReason::Shutdown)).breaks(Rule::Reason);
     ends(busy().pass(510).drop_messages(DropReason::Shutdown)).breaks(Rule::OnTime);
     let too_late = Story::running().send().begin().close().pass(510);
@@ -385,7 +385,7 @@ fn the_oracle_rejects_a_shutdown_that_does_not_keep_its_schedule() {
     Story::running().close().pass(10).stop(StopReason::Shutdown).breaks(Rule::OnTime);
 
     let in_backoff = || Story::with_timer().send().begin().fail(Step::Message).close();
-    in_backoff().drop_timer(DropReason::Shutdown).is_valid();
+    in_backoff().drop_timer(DropReason::Shutdown).assert_valid();
     in_backoff().pass(10).drop_timer(DropReason::Shutdown).breaks(Rule::OnTime);
     in_backoff().restart().stop(StopReason::Shutdown).breaks(Rule::Shutdown);
     in_backoff().end_shutdown(0, Losses::default()).breaks(Rule::Shutdown);
@@ -400,7 +400,7 @@ fn the_oracle_rejects_a_shutdown_that_is_wrong_about_its_losses() {
             .fail(Step::Message)
             .drop_timer(DropReason::Shutdown)
     };
-    lossy().end_shutdown(1, Losses { messages: 1, timers: 1 }).is_valid();
+    lossy().end_shutdown(1, Losses { messages: 1, timers: 1 }).assert_valid();
     lossy().end_shutdown(0, Losses { messages: 1, timers: 1 }).breaks(Rule::Shutdown);
     lossy().end_shutdown(1, Losses { messages: 0, timers: 1 }).breaks(Rule::Shutdown);
     lossy().end_shutdown(1, Losses { messages: 1, timers: 0 }).breaks(Rule::Shutdown);
@@ -410,6 +410,6 @@ fn the_oracle_rejects_a_shutdown_that_is_wrong_about_its_losses() {
         let story = Story::in_outage().close().start().fail(Step::Start);
         story.pass(100).restart().handle().stop(StopReason::Shutdown)
     };
-    retried().end_shutdown(0, Losses::default()).is_valid();
+    retried().end_shutdown(0, Losses::default()).assert_valid();
     retried().end_shutdown(1, Losses::default()).breaks(Rule::Shutdown);
 }
