@@ -10,7 +10,7 @@ use std::{env, fs};
 use futures_util::future::join_all;
 use leasehold::leadership::Election;
 use leasehold::shards::Shards;
-use leasehold_postgres::tokio_postgres::{self, Client, NoTls};
+use leasehold_postgres::tokio_postgres::Client;
 use leasehold_postgres::{Connect, connect};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -35,8 +35,7 @@ struct Bench {
 async fn main() -> Result {
     let url = env::var("DATABASE_URL")
         .map_err(|_| "set DATABASE_URL to postgres://user:password@host/database")?;
-    let (client, connection) = tokio_postgres::connect(&url, NoTls).await?;
-    tokio::spawn(connection);
+    let client = connect(&url).client().await?;
     if let Ok(schema) = env::var(CHILD) {
         // This is the child that leads until it is killed.
         let election = Bench { url, schema, client }.election().await?;

@@ -25,7 +25,6 @@ use std::{env, process};
 use futures_util::future::try_join_all;
 use leasehold::Leases;
 use leasehold::leadership::Election;
-use leasehold_postgres::tokio_postgres::{self, NoTls};
 use leasehold_postgres::{Connect, connect};
 use tokio::time::timeout;
 
@@ -114,8 +113,7 @@ async fn main() -> Result<()> {
         timeout: Duration::from_millis(options["timeout_ms"].parse()?),
         healthy: options["healthy"].parse()?,
     };
-    let (client, connection) = tokio_postgres::connect(&bench.url, NoTls).await?;
-    tokio::spawn(connection);
+    let client = connect(&bench.url).client().await?;
 
     let mut crowds = Vec::new();
     for connections in options["connections"].split(',') {

@@ -17,7 +17,7 @@ use std::{env, fs};
 use futures_util::future::try_join_all;
 use leasehold_postgres::claims::Claim;
 use leasehold_postgres::connect;
-use leasehold_postgres::tokio_postgres::{self, Client, NoTls};
+use leasehold_postgres::tokio_postgres::Client;
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -137,8 +137,7 @@ async fn time(cell: Cell, step: impl AsyncFn(usize, usize) -> Result<usize>) -> 
 }
 
 async fn client(url: &str) -> Result<Client> {
-    let (client, connection) = tokio_postgres::connect(url, NoTls).await?;
-    tokio::spawn(connection);
+    let client = connect(url).client().await?;
     // The rule that our queue applies to itself.
     let durable = "SELECT set_config('synchronous_commit', 'on', false) WHERE current_setting('synchronous_commit') = 'off'";
     client.batch_execute(durable).await?;

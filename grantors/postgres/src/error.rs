@@ -44,7 +44,8 @@ pub enum ConnectError {
         /// What the system reports.
         reason: String,
     },
-    /// TLS is required, but the server does not offer it, or there is neither a TLS feature nor a connector.
+    /// TLS is required, as it is by default for a remote host. But the server does not offer it, or there is neither a
+    /// TLS feature nor a connector.
     NoTls {
         /// The address.
         server: String,
@@ -115,13 +116,16 @@ impl fmt::Display for ConnectError {
                 f,
                 "PostgreSQL at {server} cannot be reached: {reason}. Check the address, and that the server is running"
             ),
-            Self::NoTls { server } if HAS_TLS => {
-                write!(f, "PostgreSQL at {server} does not offer TLS, which sslmode requires")
-            }
+            Self::NoTls { server } if HAS_TLS => write!(
+                f,
+                "PostgreSQL at {server} does not offer TLS: enable it there, with `sslrootcert=FILE` for a private CA, or \
+                 set `sslmode=disable` on a trusted network"
+            ),
             Self::NoTls { server } => write!(
                 f,
-                "sslmode requires TLS to PostgreSQL at {server}: the server must offer it, and the client needs the \
-                 `rustls` feature or a connector set with `tls`"
+                "TLS to PostgreSQL at {server} is required: the server must offer it, and the client needs a connector \
+                 set with `tls`, or the `rustls` feature with `sslrootcert=FILE` for a private CA. On a trusted network, \
+                 set `sslmode=disable`"
             ),
             Self::Parameter { name, reason } => write!(f, "connection parameter `{name}` {reason}"),
             Self::Tls { server, reason } => write!(f, "TLS to PostgreSQL at {server} failed: {reason}"),
@@ -249,10 +253,20 @@ pub(crate) fn is_handshake(error: &tokio_postgres::Error) -> bool {
 /// Returns the text of an error with its cause, which has what the driver leaves out.
 pub(crate) fn reason(error: &tokio_postgres::Error) -> String {
     if let Some(answer) = error.as_db_error() {
-        return format!("{} ({})", answer.message(), answer.code().code());
+        return server_reason(answer.code().code(), answer.message());
     }
     match error.source() {
         Some(cause) => cause.to_string(),
         None => error.to_string(),
     }
+}
+
+/// Returns the text of an error that the server has reported with this SQLSTATE and message.
+pub(crate) fn server_reason(code: &str, message: &str) -> String {
+    let message = match code {
+        // The server's message quotes the character, which may be part of an item.
+        "22P05" | "22021" => "a text has a character that the database's encoding lacks",
+        _ => message,
+    };
+    format!("{message} ({code})")
 }

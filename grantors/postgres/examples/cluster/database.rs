@@ -1,7 +1,8 @@
 //! The application's own tables and connection.
 
 use leasehold::Token;
-use leasehold_postgres::tokio_postgres::{self, Client, NoTls, Transaction};
+use leasehold_postgres::connect;
+use leasehold_postgres::tokio_postgres::{Client, Transaction};
 use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard};
 
 pub(super) type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
@@ -25,8 +26,7 @@ impl Database {
         let client = match slot.take() {
             Some(client) if client.check_connection().await.is_ok() => client,
             _ => {
-                let (client, connection) = tokio_postgres::connect(&self.url, NoTls).await?;
-                tokio::spawn(connection);
+                let client = connect(&self.url).client().await?;
                 client.batch_execute(&format!("SET search_path = {}", self.schema)).await?;
                 // Well below the term. Otherwise a query on a locked row keeps the connection, even once it is cancelled.
                 client.batch_execute("SET statement_timeout = '5s'").await?;

@@ -101,11 +101,12 @@ fn collect(pairs: Vec<(impl AsRef<str>, Vec<u8>)>) -> Result<Values, ParseError>
         let name = name.as_ref();
         let is_word = |c: char| c.is_ascii_alphanumeric() || "_-.".contains(c);
         let (name, value) = match (name, &value[..]) {
-            // These only ask for TLS, and must not weaken an explicit `sslmode=verify-full`.
-            ("ssl", b"true") | ("requiressl", b"1") => match values.get("sslmode") {
-                Some(mode) if mode.starts_with(b"verify") => continue,
-                _ => ("sslmode", b"require".to_vec()),
-            },
+            // These only ask for TLS. They do not set `sslmode`, as `require` could turn verification off.
+            ("ssl", b"true") | ("requiressl", b"1") => ("requiressl", b"1".to_vec()),
+            ("sslmode", [_, ..]) => {
+                values.remove("requiressl");
+                ("sslmode", value)
+            }
             ("requiressl", b"0") => continue,
             ("keepalives_retries", _) => ("keepalives_count", value),
             _ if name.is_empty() || !name.chars().all(is_word) => {

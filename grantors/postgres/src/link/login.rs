@@ -17,7 +17,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::{Config, Error, NoTls};
 
 use super::dial::{Dial, LoggedIn, dial};
-use super::settings::{Host, Settings, SslMode};
+use super::settings::{Host, Settings, SslMode, Tls};
 use crate::error::{ConnectError, HAS_TLS, is_handshake, reason};
 use crate::logging::log_at;
 
@@ -25,6 +25,9 @@ use crate::logging::log_at;
 const TURN: Duration = Duration::from_secs(1);
 /// Marks the session as this client's own. A pooler rejects the parameter, or ignores it.
 const IS_DIRECT: &str = "-c leasehold.direct=on";
+/// Follows the report of a failed handshake, if the user has not chosen to verify the server.
+const VERIFICATION_ADVICE: &str = ". Without `sslmode`, the server's certificate is verified: set `sslrootcert=FILE` for a \
+    private CA, or `sslmode=prefer` on a trusted network";
 
 pub(super) struct Login {
     pub(super) settings: Settings,
@@ -68,9 +71,12 @@ impl Login {
             addresses.extend(found.into_iter().flatten().map(|address| address.ip()));
         }
         let open = |index: usize| {
+            let address = addresses.get(index).copied();
             let mut config = self.settings.config_for(host);
-            addresses.get(index).map(|address| config.hostaddr(*address));
-            timeout(limit, self.negotiate(host, config)).map(|opened| opened.map_err(silent)?)
+            address.map(|address| config.hostaddr(address));
+            let tls = self.settings.tls_for(host, address);
+            timeout(limit, self.negotiate(host, config, tls))
+                .map(|opened| opened.map_err(silent)?)
         };
         let count = addresses.len().max(1);
         self.race(count, turn / count as u32, open).await.map_err(|errors| {
@@ -108,15 +114,20 @@ impl Login {
     }
 
     /// Logs in to one address, with or without TLS as `sslmode` says.
-    async fn negotiate(&self, host: &Host, config: Config) -> Result<LoggedIn, ConnectError> {
+    async fn negotiate(
+        &self,
+        host: &Host,
+        config: Config,
+        tls: &Tls,
+    ) -> Result<LoggedIn, ConnectError> {
         // As in libpq, a Unix socket is never encrypted.
-        let mode = if host.is_socket() { SslMode::Disable } else { self.settings.tls.mode };
+        let mode = if host.is_socket() { SslMode::Disable } else { tls.mode };
         let wire = match mode {
             SslMode::Disable | SslMode::Allow => Wire::Disable,
             SslMode::Prefer => Wire::Prefer,
             SslMode::Require | SslMode::VerifyCa | SslMode::VerifyFull => Wire::Require,
         };
-        let first = match self.start(host, &config, wire).await? {
+        let first = match self.start(host, &config, tls, wire).await? {
             Ok(session) => return Ok(session),
             Err(error) => error,
         };
@@ -127,9 +138,10 @@ impl Login {
         let wire = match mode {
             SslMode::Allow if matches!(failed, ConnectError::Refused { .. }) => Wire::Prefer,
             SslMode::Prefer if is_built_in && (is_by_hba || is_handshake(&first)) => Wire::Disable,
+            _ if is_built_in && tls.is_default => return Err(with_advice(failed)),
             _ => return Err(failed),
         };
-        let second = self.start(host, &config, wire).await?;
+        let second = self.start(host, &config, tls, wire).await?;
         if second.is_ok() && wire == Wire::Disable {
             log_at!(Level::Warn, "connected to {} without TLS: {failed}", host.server());
         }
@@ -160,9 +172,10 @@ impl Login {
         &self,
         host: &Host,
         config: &Config,
+        tls: &Tls,
         wire: Wire,
     ) -> Result<Result<LoggedIn, Error>, ConnectError> {
-        let mut connectors = self.connectors(wire);
+        let mut connectors = self.connectors(tls, wire);
         let Some(first) = connectors.next() else {
             return Err(ConnectError::NoTls { server: host.server() });
         };
@@ -181,16 +194,32 @@ impl Login {
         Ok(Err(error))
     }
 
-    fn connectors(&self, wire: Wire) -> Box<dyn Iterator<Item = Dial> + Send + '_> {
+    #[cfg_attr(
+        not(any(feature = "rustls", feature = "native-tls")),
+        expect(unused_variables, reason = "a connector has its own settings")
+    )]
+    fn connectors<'a>(
+        &self,
+        tls: &'a Tls,
+        wire: Wire,
+    ) -> Box<dyn Iterator<Item = Dial> + Send + 'a> {
         match &self.connector {
             _ if wire == Wire::Disable => Box::new(once(dial(NoTls))),
             Some(connector) => Box::new(once(connector.clone())),
             #[cfg(any(feature = "rustls", feature = "native-tls"))]
-            None => Box::new(super::tls::connectors(&self.settings.tls)),
+            None => Box::new(super::tls::connectors(tls)),
             #[cfg(not(any(feature = "rustls", feature = "native-tls")))]
             None => Box::new((wire == Wire::Prefer).then(|| dial(NoTls)).into_iter()),
         }
     }
+}
+
+/// Adds the parameters that can cure a failed handshake to its error.
+fn with_advice(mut error: ConnectError) -> ConnectError {
+    if let ConnectError::Tls { reason, .. } = &mut error {
+        reason.push_str(VERIFICATION_ADVICE);
+    }
+    error
 }
 
 /// Starts a session that is marked as direct, or an unmarked one if a pooler rejects the mark.

@@ -29,7 +29,9 @@ pub(crate) struct Settings {
     pub(super) hosts: Vec<Host>,
     /// What all hosts share.
     pub(super) config: Config,
-    pub(super) tls: Tls,
+    /// For sockets and loopback hosts. It differs from `remote_tls` only if there is no `sslmode`.
+    local_tls: Tls,
+    remote_tls: Tls,
     /// How long a login may take.
     pub(super) timeout: Duration,
     pub(super) balances_load: bool,
@@ -42,6 +44,13 @@ pub(super) struct Host {
     pub(super) name: String,
     pub(super) address: Option<IpAddr>,
     pub(super) port: u16,
+}
+
+/// Whether a connection stays on this machine.
+#[derive(Clone, Copy, PartialEq)]
+enum Route {
+    Local,
+    Remote,
 }
 
 /// From the weakest to the strongest.
@@ -62,6 +71,8 @@ pub(super) enum SslMode {
 )]
 pub(super) struct Tls {
     pub(super) mode: SslMode,
+    /// The user has set no `sslmode`.
+    pub(super) is_default: bool,
     /// `None`: the system's roots with `verify-full`, and otherwise no verification.
     pub(super) roots: Option<PathBuf>,
     pub(super) crl: Option<PathBuf>,
@@ -75,12 +86,16 @@ pub(super) struct Tls {
 impl Settings {
     pub(crate) fn new(text: &str, env: Env<'_>) -> Result<Self, ConnectError> {
         let all = Parameters::gather(text, env)?;
-        let (hosts, config, tls) = (all.hosts()?, all.config()?, all.tls()?);
+        let (hosts, config) = (all.hosts()?, all.config()?);
+        let (local_tls, remote_tls) = (all.tls(Route::Local)?, all.tls(Route::Remote)?);
         // Ignoring these would be less secure than what the user asked for.
         for (name, applies) in [
             ("require_auth", true),
             ("requirepeer", hosts.iter().any(Host::is_socket)),
-            ("sslcrldir", tls.mode != SslMode::Disable && !hosts.iter().all(Host::is_socket)),
+            (
+                "sslcrldir",
+                remote_tls.mode != SslMode::Disable && !hosts.iter().all(Host::is_socket),
+            ),
         ] {
             if applies && all.values.contains_key(name) {
                 return Err(all.invalid(name, "is not supported"));
@@ -90,14 +105,17 @@ impl Settings {
         // Leases always need the primary, but the application may use the same string for its reads.
         let targets = ["any", "read-write", "read-only", "primary", "standby", "prefer-standby"];
         all.choice("target_session_attrs", &targets.map(|name| (name, ())))?;
-        if config.get_ssl_negotiation() == SslNegotiation::Direct && tls.mode < SslMode::Require {
+        let has_local = hosts.iter().any(|host| host.route(host.address) == Route::Local);
+        let weakest = if has_local { local_tls.mode } else { remote_tls.mode };
+        if config.get_ssl_negotiation() == SslNegotiation::Direct && weakest < SslMode::Require {
             return Err(all.invalid("sslnegotiation", "needs sslmode=require or stronger"));
         }
         let balances = all.choice("load_balance_hosts", &[("disable", false), ("random", true)])?;
         Ok(Self {
             hosts,
             config,
-            tls,
+            local_tls,
+            remote_tls,
             timeout: Duration::from_secs(all.positive("connect_timeout")?.unwrap_or(10).into()),
             balances_load: balances.unwrap_or(false),
             passfile: all.path("passfile").or_else(|| user_file(env, ".pgpass", "pgpass.conf")),
@@ -117,6 +135,14 @@ impl Settings {
             self.password_for(host).map(|password| config.password(password));
         }
         config
+    }
+
+    /// Returns the TLS settings for a host at one of its addresses.
+    pub(super) fn tls_for(&self, host: &Host, address: Option<IpAddr>) -> &Tls {
+        match host.route(address) {
+            Route::Local => &self.local_tls,
+            Route::Remote => &self.remote_tls,
+        }
     }
 
     /// Returns the password file, if that has supplied the password of `config`.
@@ -146,6 +172,19 @@ impl Settings {
 impl Host {
     pub(super) fn is_socket(&self) -> bool {
         cfg!(unix) && self.address.is_none() && self.name.starts_with('/')
+    }
+
+    /// Returns `Local` if the name and the address both stand for this machine. So DNS cannot turn verification off.
+    fn route(&self, address: Option<IpAddr>) -> Route {
+        // A connection to the unspecified address uses the loopback interface.
+        let is_loopback = |it: IpAddr| it.to_canonical().is_loopback() || it.is_unspecified();
+        let has_local_name =
+            self.name.eq_ignore_ascii_case("localhost") || self.name.parse().is_ok_and(is_loopback);
+        if self.is_socket() || (has_local_name && address.is_none_or(is_loopback)) {
+            Route::Local
+        } else {
+            Route::Remote
+        }
     }
 
     /// Returns the address as errors show it.
@@ -195,8 +234,10 @@ impl<'a> Parameters<'a> {
         for &(name, variable) in PARAMETERS {
             variable.inspect(|variable| all.fill_from_env(name, variable));
         }
-        if env("PGREQUIRESSL").is_some_and(|value| value.as_encoded_bytes().starts_with(b"1")) {
-            all.fill([("sslmode", b"require".into())]);
+        let requires_tls =
+            env("PGREQUIRESSL").is_some_and(|it| it.as_encoded_bytes().starts_with(b"1"));
+        if requires_tls && !all.values.contains_key("sslmode") {
+            all.fill([("requiressl", b"1".into())]);
         }
         Ok(all)
     }
@@ -349,7 +390,7 @@ impl<'a> Parameters<'a> {
         Ok(config)
     }
 
-    fn tls(&self) -> Result<Tls, ConnectError> {
+    fn tls(&self, route: Route) -> Result<Tls, ConnectError> {
         let modes = [
             ("disable", SslMode::Disable),
             ("allow", SslMode::Allow),
@@ -359,9 +400,18 @@ impl<'a> Parameters<'a> {
             ("verify-full", SslMode::VerifyFull),
         ];
         let roots = self.tls_file("sslrootcert", "root.crt");
-        let (mode, roots) = match (self.choice("sslmode", &modes)?, roots) {
+        let chosen = self.choice("sslmode", &modes)?;
+        let default = match route {
+            Route::Remote => SslMode::VerifyFull,
+            // This may be a tunnel, whose server has another name.
+            Route::Local if self.values.contains_key("sslrootcert") => SslMode::VerifyCa,
+            Route::Local => SslMode::Prefer,
+        };
+        let requires_tls = self.values.contains_key("requiressl");
+        let least = if requires_tls { SslMode::Require } else { SslMode::Disable };
+        let (mode, roots) = match (chosen, roots) {
             (mode, roots) if roots != Some("system".into()) => {
-                (mode.unwrap_or(SslMode::Prefer), roots)
+                (mode.unwrap_or(default).max(least), roots)
             }
             (None | Some(SslMode::VerifyFull), _) => (SslMode::VerifyFull, None),
             // Anybody can get a certificate from a public CA, so only the name proves anything.
@@ -380,6 +430,7 @@ impl<'a> Parameters<'a> {
             self.choice("ssl_max_protocol_version", &versions[usize::from(oldest).max(2)..])?;
         Ok(Tls {
             mode,
+            is_default: chosen.is_none(),
             roots: roots.filter(counts),
             crl: self.tls_file("sslcrl", "root.crl").filter(counts),
             identity: cert.zip(key),

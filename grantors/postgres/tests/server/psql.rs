@@ -26,7 +26,7 @@ type Case = (&'static str, &'static str, &'static str, &'static [u8], &'static s
 const WITH_TLS: &[Case] = &[
     ("service=a", "", SERVICE, b"[a]\nsslmode=require\nsslmode=disable\n", "psql t"),
     ("service=a", "", SERVICE, b"[a]\nsslmode=disable\nsslmode=require\n", "psql f"),
-    ("service=a", "", SERVICE, b"[a]\nhost=nowhere.invalid\nhostaddr=127.0.0.1\nhost=other.invalid", "psql t"),
+    ("service=a sslmode=prefer", "", SERVICE, b"[a]\nhost=nowhere.invalid\nhostaddr=127.0.0.1\nhost=other.invalid", "psql t"),
     ("service=a", "", SERVICE, b"[a]\nuser=psql2\n[a]\nuser=psql\nsslmode=disable", "psql2 t"),
     ("service=a", "", SERVICE, b"# caf\xe9\r\n  [a] # ours\r\n\tsslmode=disable  \r\n\r\n[b]\nnonsense", "psql f"),
     ("service=a", "", SERVICE, b"[a]\nconnect_timeout= 90\napplication_name=a=b #c", "psql t a=b #c"),

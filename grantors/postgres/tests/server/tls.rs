@@ -1,13 +1,16 @@
 //! TLS against a real server. Where libpq's rules apply, `psql` must get the same result.
 
+use std::env;
 use std::path::Path;
+use std::process::Command;
 
 use leasehold_postgres::{ConnectError, connect};
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use crate::support::{LONG, PASSWORD, Server, command, program, run, write};
+use crate::pooler::Pooler;
+use crate::support::{LONG, PASSWORD, Server, command, program, run, server, write};
 
 /// Creates all certificates. The CAs have their own keys, and the rest share `key`.
 pub(crate) const CERTIFICATES: &str = r"set -e; umask 077
@@ -19,7 +22,7 @@ root() { openssl req -x509 -key $2 -subj /CN=$3 -addext basicConstraints=CA:TRUE
 request() { openssl req -new -key key -subj /CN=$1; }
 sign() { openssl x509 -req -CA ca -CAkey ca.key -CAcreateserial $@; }
 root ca ca.key ca; root other other.key other; root self key localhost
-echo subjectAltName=DNS:localhost,IP:127.0.0.1 >names; request alias | sign -extfile names -out signed
+echo subjectAltName=DNS:localhost,DNS:remote,IP:127.0.0.1 >names; request alias | sign -extfile names -out signed
 request localhost | sign -out bare; request certified | sign -out client
 openssl ecparam -name secp521r1 -genkey -noout -out p521.key
 openssl req -new -key p521.key -subj /CN=alias | sign -extfile names -out p521
@@ -105,6 +108,38 @@ const BEYOND_PSQL: &[(&str, Outcome)] = &[
     ("channel_binding=require sslmode=disable", Err("refuses: server did not use channel binding")),
     ("ssl=true ssl_max_protocol_version=TLSv1.2", Ok(true)),
     ("sslmode=verify-full sslrootcert=~/ca host=''", Ok(true)),
+];
+
+/// The end of an error that names the parameters for a private CA and for a trusted network.
+const UNVERIFIED: Outcome =
+    Err("set `sslrootcert=FILE` for a private CA, or `sslmode=prefer` on a trusted network");
+const DECLINED: Outcome =
+    Err("with `sslrootcert=FILE` for a private CA, or set `sslmode=disable` on a trusted network");
+
+/// Strings without `sslmode`, for a server whose certificate names `remote`. Only `localhost` counts as loopback.
+#[rustfmt::skip]
+const DEFAULTS: &[(&str, Outcome)] = &[
+    ("", Ok(true)),
+    ("sslrootcert=~/ca", Ok(true)),
+    ("sslrootcert=~/other", UNVERIFIED),
+    ("host=remote", UNVERIFIED),
+    ("host=remote ssl=true", UNVERIFIED),
+    ("host=remote sslrootcert=~/ca", Ok(true)),
+    ("host=remote sslrootcert=~/other", UNVERIFIED),
+    ("host=remote sslrootcert=~/missing", Err("cannot read sslrootcert")),
+    ("host=alias sslrootcert=~/ca", UNVERIFIED),
+    ("host=remote sslmode=prefer", Ok(true)),
+];
+
+/// The same for a server without TLS.
+#[rustfmt::skip]
+const DEFAULTS_WITHOUT_TLS: &[(&str, Outcome)] = &[
+    ("", Ok(false)),
+    ("host=''", Ok(false)),
+    ("sslrootcert=~/ca", DECLINED),
+    ("host=remote", DECLINED),
+    ("host=remote sslrootcert=~/ca", DECLINED),
+    ("host=remote sslmode=disable", Ok(false)),
 ];
 
 /// Returns a connection string. It has `hostaddr`, so the host is only the name to verify.
@@ -199,4 +234,106 @@ async fn every_sslmode_encrypts_and_verifies_as_libpq_does() {
     with("sslmode=verify-full user=encrypted", "ca").await.unwrap();
     let rejected = with("sslmode=prefer", "other").await;
     assert!(matches!(rejected, Err(ConnectError::Tls { .. })), "{rejected:?}");
+}
+
+/// Starts a server whose certificate is signed by the private CA `~/ca`.
+async fn with_private_ca() -> Server {
+    let server = Server::start();
+    run(command(Path::new("sh"), server.folder()).args(["-c", CERTIFICATES]));
+    server.connect(LONG).await.unwrap();
+    present(&server, "signed");
+    server
+}
+
+#[tokio::test]
+async fn without_sslmode_a_remote_server_must_prove_its_name() {
+    let server = with_private_ca().await;
+    for &(parameters, expected) in DEFAULTS {
+        check(&server, parameters, expected).await;
+    }
+    let remote = || connect(&conninfo(&server, "host=remote"));
+    assert!(matches!(remote().client().await, Err(ConnectError::Tls { .. })));
+    remote().tls(connector(&server.folder().join("ca"))).client().await.unwrap();
+
+    // Only native-tls accepts this key, and it verifies by the same rules.
+    if cfg!(feature = "native-tls") {
+        present(&server, "p521");
+        for &(parameters, expected) in DEFAULTS {
+            check(&server, parameters, expected).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn without_sslmode_only_a_loopback_server_may_decline_tls() {
+    let server = Server::start();
+    run(command(Path::new("sh"), server.folder()).args(["-c", CERTIFICATES]));
+    server.connect(LONG).await.unwrap();
+    for &(parameters, expected) in DEFAULTS_WITHOUT_TLS {
+        check(&server, parameters, expected).await;
+    }
+    let remote = || connect(&conninfo(&server, "host=remote"));
+    let own = || remote().tls(connector(&server.folder().join("ca")));
+    for error in [
+        remote().migrate().claims().await.err(),
+        remote().client().await.err(),
+        own().await.err(),
+        own().client().await.err(),
+    ] {
+        assert!(matches!(error, Some(ConnectError::NoTls { .. })), "{error:?}");
+    }
+
+    // Each host has its own default.
+    let both = "hostaddr=127.0.0.1,127.0.0.1";
+    check(&server, &format!("{both} host=remote,other"), DECLINED).await;
+    check(&server, &format!("{both} host=remote,localhost"), Ok(false)).await;
+}
+
+#[tokio::test]
+async fn without_sslmode_a_remote_pooler_is_verified_too() {
+    let server = with_private_ca().await;
+    let tls =
+        "client_tls_sslmode = allow\nclient_tls_cert_file = signed\nclient_tls_key_file = key";
+    let secure = Pooler::with_auth(&server, &format!("auth_type = any\n{tls}"));
+    let plain = Pooler::start(&server);
+    let open = async |pooler: &Pooler, parameters: &str| {
+        connect(&conninfo(&server, &format!("port={} {parameters}", pooler.port))).await
+    };
+    let leases = open(&secure, "host=remote sslrootcert=~/ca").await.unwrap();
+    drop(leases.holder("ann", LONG).acquire("a").await.unwrap());
+    assert!(matches!(open(&secure, "host=remote").await, Err(ConnectError::Tls { .. })));
+    assert!(matches!(open(&plain, "host=remote").await, Err(ConnectError::NoTls { .. })));
+    open(&plain, "").await.unwrap();
+}
+
+#[tokio::test]
+async fn without_sslmode_a_host_from_the_environment_is_verified() {
+    // Each case runs this test again in a child process with its own environment.
+    if env::var_os("CONNECT_TO").is_some() {
+        return println!("{:?}", connect("").client().await.map(drop));
+    }
+    let secure = with_private_ca().await;
+    for (server, variables, expected) in [
+        (&secure, "", "Err(Tls"),
+        (&secure, "PGREQUIRESSL=1", "Err(Tls"),
+        (&secure, "PGSSLROOTCERT=ca", "Ok(())"),
+        // The system's roots.
+        #[cfg(target_os = "linux")]
+        (&secure, "SSL_CERT_FILE=ca", "Ok(())"),
+        (server(), "", "Err(NoTls"),
+        (server(), "PGSSLMODE=disable", "Ok(())"),
+        (server(), "PGHOST=localhost", "Ok(())"),
+        (server(), "PGHOST=localhost PGSSLROOTCERT=ca", "Err(NoTls"),
+    ] {
+        let mut child = Command::new(env::current_exe().unwrap());
+        child.args(["a_host_from_the_environment_is_verified", "--nocapture"]);
+        child.current_dir(secure.folder()).env_clear().env("HOME", secure.folder());
+        child.env("CONNECT_TO", "").env("PGCONNECT_TIMEOUT", "90");
+        child.env("PGHOST", "remote").env("PGHOSTADDR", "127.0.0.1");
+        child.env("PGPORT", server.port().to_string());
+        child.env("PGUSER", "postgres").env("PGPASSWORD", PASSWORD);
+        child.envs(variables.split(' ').filter_map(|it| it.split_once('=')));
+        let output = String::from_utf8(child.output().unwrap().stdout).unwrap();
+        assert!(output.contains(expected), "{variables}: {output}");
+    }
 }
