@@ -309,7 +309,7 @@ fn workers_in_turn(size: u32) -> Duration {
 }
 
 fn burying(size: u32) -> Duration {
-    let jobs = backlog(size);
+    let jobs = backlog(size).max_capacity(usize::MAX);
     let worker = jobs.worker("node", TERM);
     mean(size, |_| worker.next().wait().unwrap().bury("invalid").unwrap())
         + mean(1, |_| jobs.buried()) / size

@@ -100,7 +100,7 @@ fn start_jobs(executor: &Handle, count: u64) -> PassedOn {
     started.iter().take(count as usize).for_each(drop);
     Box::new(move || {
         let _running = &running;
-        jobs.buried().len() as u64
+        jobs.metrics().dead_letters
     })
 }
 

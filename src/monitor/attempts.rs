@@ -1,19 +1,30 @@
-//! The `tracing` events of job queues.
+//! The events of job queues. Without a `tracing` subscriber, the warnings go to standard error.
 //!
 //! | event | level | when |
 //! |---|---|---|
 //! | `an attempt at a job failed` | info | its worker returns an error, panics or loses its lease |
 //! | `a job was buried` | warn | that attempt was the last, or its error is permanent |
+//! | `a dead letter was discarded` | warn | an in-process queue has too many |
 //!
 //! They are queued, never emitted inline. Any caller of a queue may be the one that finds a lost claim, and a worker may have woken
 //! others. Neither must wait for a subscriber.
 
+use crate::threads::log;
 #[cfg(feature = "tracing")]
-use crate::threads::log::{self, CLAIMS_TARGET as TARGET, mark_wanted};
+use crate::threads::log::{CLAIMS_TARGET as TARGET, mark_wanted};
 
 /// Longer errors are cut off, which bounds the memory of a stalled log.
-#[cfg(feature = "tracing")]
 const MAX_ERROR_BYTES: usize = 4_096;
+
+/// What has happened to a job.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum JobEvent {
+    Failed,
+    FailedAndBuried,
+    /// It was waiting for a retry.
+    Buried,
+    Discarded,
+}
 
 /// Returns whether `tracing` has cached that no subscriber wants the event of a failed attempt.
 ///
@@ -41,10 +52,7 @@ fn is_unwanted() -> bool {
     LevelFilter::current() < Level::INFO || log::may_block() && CALLSITE.interest().is_never()
 }
 
-/// Emits the events of a failed attempt, with the feature `tracing`. The caller holds no lock.
-///
-/// Only a queue in a database has a name, and only some types of keys have a text.
-#[cfg_attr(not(feature = "tracing"), allow(unused_variables))]
+/// Logs a failed attempt, for a queue in another crate. The caller holds no lock.
 #[inline]
 pub fn failed_attempt(
     queue: Option<&str>,
@@ -53,30 +61,66 @@ pub fn failed_attempt(
     error: &str,
     is_buried: bool,
 ) {
-    #[cfg(feature = "tracing")]
-    {
-        if !is_buried && is_unwanted() {
-            return;
-        }
-        let queue = queue.map(str::to_owned);
-        let key = key.map(str::to_owned);
+    let event = if is_buried { JobEvent::FailedAndBuried } else { JobEvent::Failed };
+    event.log(queue, key, attempt, error);
+}
+
+impl JobEvent {
+    /// Logs the event with the job's last attempt. The caller holds no lock.
+    ///
+    /// Only a queue in a database has a name, and only some types of keys have a text.
+    #[inline]
+    pub(crate) fn log(self, queue: Option<&str>, key: Option<&str>, attempt: u32, error: &str) {
         let mut end = error.len().min(MAX_ERROR_BYTES);
         while !error.is_char_boundary(end) {
             end -= 1;
         }
-        let error = error[..end].to_owned();
-        let enqueue = if is_buried { log::enqueue } else { log::enqueue_minor };
+        let error = &error[..end];
+        #[cfg(feature = "tracing")]
+        self.emit(queue, key, attempt, error);
+
+        let verb = match self {
+            Self::Failed => return,
+            Self::FailedAndBuried | Self::Buried => "was buried",
+            Self::Discarded => "was discarded as the oldest dead letter,",
+        };
+        if !log::has_subscriber() {
+            let job = key.map_or("a job".to_owned(), |key| format!("job {key:?}"));
+            let place = queue.map(|queue| format!(" of queue {queue:?}")).unwrap_or_default();
+            log::print(format!("{job}{place} {verb} after attempt {attempt}: {error}"));
+        }
+    }
+
+    #[cfg(feature = "tracing")]
+    #[inline]
+    fn emit(self, queue: Option<&str>, key: Option<&str>, attempt: u32, error: &str) {
+        let is_minor = self == Self::Failed;
+        if is_minor && is_unwanted() {
+            return;
+        }
+        let queue = queue.map(str::to_owned);
+        let key = key.map(str::to_owned);
+        let error = error.to_owned();
+        let enqueue = if is_minor { log::enqueue_minor } else { log::enqueue };
         enqueue(log::in_current_context(Box::new(move || {
-            tracing::info!(
-                target: TARGET,
-                queue,
-                key,
-                attempt = mark_wanted(attempt),
-                error,
-                "an attempt at a job failed"
-            );
-            if is_buried {
-                tracing::warn!(target: TARGET, queue, key, attempt, error, "a job was buried");
+            if matches!(self, Self::Failed | Self::FailedAndBuried) {
+                tracing::info!(
+                    target: TARGET,
+                    queue,
+                    key,
+                    attempt = mark_wanted(attempt),
+                    error,
+                    "an attempt at a job failed"
+                );
+            }
+            match self {
+                Self::Failed => {}
+                Self::FailedAndBuried | Self::Buried => {
+                    tracing::warn!(target: TARGET, queue, key, attempt, error, "a job was buried");
+                }
+                Self::Discarded => {
+                    tracing::warn!(target: TARGET, key, attempt, error, "a dead letter was discarded");
+                }
             }
         })));
     }

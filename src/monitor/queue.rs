@@ -29,6 +29,8 @@ pub struct QueueMetrics {
     pub retries: u64,
     /// The total number of times that a job was buried.
     pub dead_letters: u64,
+    /// The total number of dead letters that an in-process queue has discarded, because it had [too many](crate::claims::Claims::buried).
+    pub discarded: u64,
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) source: SourceId,
 }
@@ -42,7 +44,7 @@ impl QueueMetrics {
     }
 
     /// Returns each metric with the value of its `state` label.
-    pub(crate) fn figures(&self) -> [(Option<&'static str>, Figure<'static>); 9] {
+    pub(crate) fn figures(&self) -> [(Option<&'static str>, Figure<'static>); 10] {
         let figure =
             |name, unit, value, description| Figure { name, cause: None, unit, description, value };
         let depth = |state, jobs: u64| {
@@ -75,6 +77,11 @@ impl QueueMetrics {
             counter("leasehold.queue.finished", self.finished, "Jobs that were finished."),
             counter("leasehold.queue.retries", self.retries, "Retries after failed attempts."),
             counter("leasehold.queue.dead_letters", self.dead_letters, "Jobs that were buried."),
+            counter(
+                "leasehold.queue.discarded",
+                self.discarded,
+                "Dead letters that were discarded.",
+            ),
         ]
     }
 }

@@ -203,8 +203,8 @@ fn each_failed_attempt_of_a_runner_and_its_burial_are_emitted() {
         }
         let runner = jobs.runner("ann", TERM).backoff(Duration::ZERO..=Duration::ZERO);
         let running = runner.until_empty().spawn_threads(|job| match *job.item() {
-            "fails" => Err("no\nluck"),
-            "is invalid" => Err(job.permanent("invalid")),
+            "fails" => Err(Box::<dyn std::error::Error>::from("no\nluck")),
+            "is invalid" => Err(job.permanent("invalid").into()),
             _ => Ok(()),
         });
         running.unwrap().wait().unwrap();
@@ -215,6 +215,23 @@ fn each_failed_attempt_of_a_runner_and_its_burial_are_emitted() {
         r#"INFO an attempt at a job failed: key="2" attempt=1 error="invalid""#,
         r#"WARN a job was buried: key="1" attempt=2 error="no\nluck""#,
         r#"WARN a job was buried: key="2" attempt=1 error="invalid""#,
+    ];
+    assert_eq!(events, expected);
+}
+
+#[test]
+fn a_batch_emits_the_burial_of_a_job_that_it_does_not_wait_for() {
+    own_process!();
+    let events = queued_events(|world| {
+        let jobs = Claims::from(world.table.clone());
+        jobs.push_with(1, "report", PushOptions::new().failed_attempts(5)).unwrap();
+        let worker = jobs.worker("ann", TERM);
+        worker.next().wait().unwrap().retry_in(TERM, "no luck").unwrap();
+        worker.next().until_empty().wait().unwrap_err();
+    });
+    let expected = [
+        r#"INFO an attempt at a job failed: key="1" attempt=6 error="no luck""#,
+        r#"WARN a job was buried: key="1" attempt=6 error="no luck""#,
     ];
     assert_eq!(events, expected);
 }

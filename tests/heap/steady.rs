@@ -7,9 +7,11 @@ use leasehold::clock::ManualClock;
 
 use super::heap;
 use super::rows::{ROWS, Row, Subject};
+use crate::support::channel::channel;
 use crate::support::mappings::bytes_with_flag;
 use crate::support::own_process;
 use crate::support::table::{DAY, SEC, TERM_MAX, full};
+use crate::support::threads::spawn;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Ending {
@@ -54,8 +56,24 @@ fn round(subject: &Subject, clock: &ManualClock, first: u64, ending: Ending) -> 
     Some(())
 }
 
+/// Returns once the log has freed the lines that wait for its thread, such as those of buried jobs.
+fn wait_for_log() {
+    let waiter = spawn(|| {
+        leasehold::__log::never_block();
+        // The first entry's batch is freed before the second runs.
+        for _ in 0..2 {
+            let (send, written) = channel();
+            leasehold::__log::emit(Box::new(move || send.send(()).unwrap()));
+            // A full log drops the entry.
+            _ = written.recv();
+        }
+    });
+    waiter.join().unwrap();
+}
+
 /// Returns the bytes of the heap, and of the chunks that large tables map themselves. Only those ask for huge pages.
 fn memory() -> isize {
+    wait_for_log();
     heap() + bytes_with_flag("hg").unwrap_or(0) as isize
 }
 

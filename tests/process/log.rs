@@ -75,6 +75,32 @@ fn a_key_cannot_forge_a_line_or_control_the_terminal() {
 }
 
 #[test]
+#[cfg(not(any(leasehold_core_tests, leasehold_tiny)))]
+fn burials_and_discarded_dead_letters_are_printed() {
+    use leasehold::claims::Claims;
+
+    if !process::is_child() {
+        let stderr = stderr_of_child();
+        let lines: Vec<_> = stderr.lines().filter(|line| line.contains(r#"job "0""#)).collect();
+        let expected = [
+            r#"leasehold: job "0" was buried after attempt 2: no\nuse"#,
+            r#"leasehold: job "0" was discarded as the oldest dead letter, after attempt 2: no\nuse"#,
+        ];
+        return assert_eq!(lines, expected);
+    }
+    let jobs = Claims::<u64, u64>::from(World::new().table.clone());
+    let worker = jobs.worker("ann", TERM);
+    for key in 0..=10_000 {
+        jobs.push(key, key).unwrap();
+        if key == 0 {
+            worker.next().wait().unwrap().retry_in(Duration::ZERO, "no luck").unwrap();
+        }
+        worker.next().wait().unwrap().bury("no\nuse").unwrap();
+    }
+    flush();
+}
+
+#[test]
 fn a_closed_standard_error_causes_no_panic() {
     if !process::is_child() {
         let mut command = process::this_test();

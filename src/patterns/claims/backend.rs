@@ -62,6 +62,14 @@ impl<K: Key, T: Send + Sync + 'static> BackendClaim for InProcess<K, T> {
         confirmed(self.0.finish_with(publish))
     }
 
+    fn repeat_with(
+        self,
+        delay: Duration,
+        publish: Box<dyn FnOnce() + Send>,
+    ) -> Reply<Result<(), String>> {
+        confirmed(self.0.repeat_with(delay, publish))
+    }
+
     fn requeue(self) -> Reply<Result<(), String>> {
         confirmed(self.0.end(entry::Outcome::Dropped))
     }

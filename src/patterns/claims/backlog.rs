@@ -9,6 +9,7 @@
 
 use core::cmp::Reverse;
 use core::iter;
+use std::collections::BTreeSet;
 
 use crate::collections::sort::sort_by_rank;
 use crate::collections::sorted_list::SortedList;
@@ -29,6 +30,8 @@ pub(super) struct Backlog {
     /// The lengths of the levels' lists, added up.
     immediate: usize,
     delayed: usize,
+    /// The delayed entries that a batch does not wait for. The state adds them, and they leave with their turns.
+    pub(super) long_retries: BTreeSet<usize>,
 }
 
 /// The items of one priority. With two lists, both are nearly always appended to.
@@ -73,6 +76,12 @@ impl Backlog {
     pub(super) fn has_ready(&self) -> bool {
         self.immediate > 0
             || self.has_delayed() && self.first_delay().is_some_and(|end| end <= self.horizon)
+    }
+
+    /// Returns whether no item is ready, and all that are delayed are long retries.
+    #[inline]
+    pub(super) fn has_only_long_retries(&self) -> bool {
+        self.long_retries.len() == self.delayed && !self.has_ready()
     }
 
     /// Returns the earliest tick at which a delay ends, or has ended.
@@ -134,6 +143,7 @@ impl Backlog {
     pub(super) fn remove_delayed(&mut self, priority: u8, turn: Turn) {
         self.level(priority).delayed.remove(turn);
         self.delayed -= 1;
+        self.long_retries.remove(&turn.entry);
     }
 
     /// Removes the first ready item of the highest priority, and returns its entry.
@@ -142,7 +152,9 @@ impl Backlog {
         for level in &mut self.levels {
             if level.is_delayed_next(self.horizon) {
                 self.delayed -= 1;
-                return level.delayed.pop_first().map(|turn| turn.entry);
+                let entry = level.delayed.pop_first()?.entry;
+                self.long_retries.remove(&entry);
+                return Some(entry);
             }
             if let Some(turn) = level.immediate.pop_first() {
                 self.immediate -= 1;
@@ -171,6 +183,7 @@ impl Backlog {
             delayed.extend(level.delayed.iter());
         }
         self.delayed = 0;
+        self.long_retries.clear();
         // The sort is stable, so places break the ties.
         sort_by_rank(&mut delayed, |turn| turn.place);
         sort_by_rank(&mut delayed, |turn| turn.tick);

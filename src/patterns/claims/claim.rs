@@ -21,6 +21,7 @@ use crate::sync::std_arc::Arc;
 /// | The worker | The item | Counts an attempt |
 /// |---|---|---|
 /// | calls [`finish`](Self::finish) | is removed | |
+/// | calls [`repeat_in`](Self::repeat_in) | runs again after the delay | |
 /// | calls [`retry_in`](Self::retry_in) | is ready after the delay | yes |
 /// | calls [`bury`](Self::bury) | becomes a dead letter | yes |
 /// | drops the claim | is ready at once; from the fourth drop in a row, after 10 ms doubling to 1 s | no |
@@ -88,13 +89,13 @@ impl<K: Key, T> Claim<K, T> {
     /// ```
     #[must_use]
     pub fn attempt(&self) -> u32 {
-        self.hold.failures.as_ref().map_or(0, |failures| failures.count).saturating_add(1)
+        self.hold.item.attempts(self.hold.failures.as_deref()).saturating_add(1)
     }
 
     /// Returns why the previous attempt failed: its worker's error, or how that worker lost its claim.
     #[must_use]
     pub fn last_error(&self) -> Option<&str> {
-        self.hold.failures.as_ref().map(|failures| &*failures.last_error)
+        self.hold.failures.as_ref()?.last_error.as_deref()
     }
 
     /// Finishes (acknowledges) the item. It leaves the queue, and its key can be pushed again.
@@ -154,15 +155,20 @@ impl<K: Key, T> Claim<K, T> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn finish_with<R>(self, hand_on: impl FnOnce() -> R) -> Result<R, Lost> {
-        // In this order, so that the lease is dropped first, also if `hand_on` panics.
-        let Self { hold, lease } = self;
-        let token = lease.check()?;
-        if !hold.keep() {
-            return Err(hold.lost(token));
-        }
-        let result = hand_on();
-        drop(lease);
+        let (hold, token, result) = self.publish(hand_on)?;
         hold.finish(token).map(|()| result)
+    }
+
+    /// Finishes this run, and schedules another after `delay`, with the same item and all its attempts.
+    ///
+    /// A [rerun](super::PushOptions::rerun) that was pushed during this run takes its place, so no update is lost. A
+    /// [closed](super::Claims::close) queue only finishes the item. See [periodic jobs](crate::docs::claims#periodic-jobs).
+    ///
+    /// # Errors
+    ///
+    /// [`Lost`] if the claim had already ended. The item goes, or has gone, to another worker.
+    pub fn repeat_in(self, delay: Duration) -> Result<(), Lost> {
+        self.end(Outcome::Repeated(delay))
     }
 
     /// Fails this attempt and schedules a retry after `delay`. The next worker sees `error`.
@@ -197,6 +203,25 @@ impl<K: Key, T> Claim<K, T> {
     /// Sets the retry delay that applies if the lease is lost.
     pub(super) fn delay_if_lost(&self, delay: Duration) {
         self.hold.worker.shared.change(|state| state.delay_if_lost(self.hold.id, delay));
+    }
+
+    /// Does what [`finish_with`](Self::finish_with) does, and repeats the item.
+    pub(super) fn repeat_with(self, delay: Duration, hand_on: impl FnOnce()) -> Result<(), Lost> {
+        let (hold, token, ()) = self.publish(hand_on)?;
+        hold.end(Outcome::Repeated(delay), token)
+    }
+
+    /// Calls `hand_on` while no other worker can get the item, and releases the lease. The caller ends the hold.
+    fn publish<R>(self, hand_on: impl FnOnce() -> R) -> Result<(Hold<K, T>, Token, R), Lost> {
+        // In this order, so that the lease is dropped first, also if `hand_on` panics.
+        let Self { hold, lease } = self;
+        let token = lease.check()?;
+        if !hold.keep() {
+            return Err(hold.lost(token));
+        }
+        let result = hand_on();
+        drop(lease);
+        Ok((hold, token, result))
     }
 
     /// Releases the lease, and then ends the claim with an outcome.

@@ -22,15 +22,23 @@ pub(super) struct Item<K, T> {
     pub(super) options: PushOptions,
 }
 
+impl<K, T> Item<K, T> {
+    /// Returns the number of failed attempts, of which the item may have brought some with its push.
+    #[inline]
+    pub(super) fn attempts(&self, failures: Option<&Failures>) -> u32 {
+        failures.map_or(self.options.failed_attempts, |failures| failures.count)
+    }
+}
+
 /// The attempts at an item that have failed.
 pub(super) struct Failures {
     pub(super) count: u32,
-    pub(super) last_error: Arc<str>,
+    pub(super) last_error: Option<Arc<str>>,
 }
 
 pub(super) struct Entry<K: Key, T> {
     pub(super) item: Arc<Item<K, T>>,
-    /// `None`: none has failed yet.
+    /// `None`: none has failed since the push.
     pub(super) failures: Option<Arc<Failures>>,
     /// Claims that were dropped since the last failed attempt.
     pub(super) drops: u8,
@@ -75,7 +83,19 @@ impl<K: Key, T> Entry<K, T> {
 
     /// Returns the number of failed attempts.
     pub(super) fn attempts(&self) -> u32 {
-        self.failures.as_ref().map_or(0, |failures| failures.count)
+        self.item.attempts(self.failures.as_deref())
+    }
+
+    pub(super) fn count_failure(&mut self, error: Arc<str>) {
+        let count = self.attempts().saturating_add(1);
+        self.failures = Some(Arc::new(Failures { count, last_error: Some(error) }));
+        self.drops = 0;
+    }
+
+    /// Gives the item all its attempts, also those that had failed before its push.
+    pub(super) fn forget_failures(&mut self) {
+        self.failures = Some(Arc::new(Failures { count: 0, last_error: None }));
+        self.drops = 0;
     }
 
     /// Returns whether the item may be what makes workers fail, so that it must not share a batch.
@@ -136,6 +156,8 @@ pub(super) enum Outcome {
     NotClaimed,
     /// It is finished, and its rerun takes over the entry.
     Finished,
+    /// It is finished, and runs again after this delay.
+    Repeated(Duration),
     /// It cannot be claimed now, as its key is leased to another holder.
     KeyHeld(Duration),
     Dropped,

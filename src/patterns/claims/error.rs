@@ -21,7 +21,7 @@ use core::fmt;
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PushError<T> {
-    /// An unfinished item already has this key. See [`rerun`](super::PushOptions::rerun).
+    /// An item with this key is ready, delayed or claimed. See [`rerun`](super::PushOptions::rerun).
     Exists(T),
     /// The queue was [closed](super::Claims::close) or [drained](super::Claims::drain). Or it is full, and will stay
     /// so because its leases were closed.
@@ -32,6 +32,9 @@ pub enum PushError<T> {
     InvalidTerm(T),
     /// The item's ordering group is at its [capacity](super::Claims::max_group_capacity).
     GroupFull(T),
+    /// A [dead letter](super::Claims::buried) has this key, so nothing will run for it. Unbury or remove that, or replace it
+    /// with a [`rerun`](super::PushOptions::rerun).
+    Buried(T),
 }
 
 impl<T> PushError<T> {
@@ -49,6 +52,7 @@ impl<T> PushError<T> {
     pub fn into_inner(self) -> T {
         match self {
             Self::Exists(item)
+            | Self::Buried(item)
             | Self::Closed(item)
             | Self::Full(item)
             | Self::GroupFull(item)
@@ -61,6 +65,7 @@ impl<T> fmt::Debug for PushError<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Exists(_) => "Exists(..)",
+            Self::Buried(_) => "Buried(..)",
             Self::Closed(_) => "Closed(..)",
             Self::Full(_) => "Full(..)",
             Self::InvalidTerm(_) => "InvalidTerm(..)",
@@ -74,6 +79,9 @@ impl<T> fmt::Display for PushError<T> {
         f.write_str(match self {
             Self::Exists(_) => {
                 "an item with this key is not finished yet: use another key, or `PushOptions::rerun`"
+            }
+            Self::Buried(_) => {
+                "a dead letter has this key: `unbury` or `remove` it, or replace it with `PushOptions::rerun`"
             }
             Self::Closed(_) => "the queue was closed: it takes no more items",
             Self::Full(_) => "the queue is full: retry later, or raise `max_capacity`",

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::collections::id_map::IdMap;
 use crate::collections::sort::sort_by_rank;
 
-/// The hash of a group's name.
+/// The [hash](super::group_name) of a group's name.
 pub(super) type Group = NonZeroU64;
 
 #[derive(Default)]

@@ -2,8 +2,9 @@
 
 use core::fmt;
 use core::time::Duration;
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
+use std::hash::Hash;
 
+use super::group_name::group_of;
 use super::groups::Group;
 use crate::sync::std_arc::Arc;
 
@@ -32,13 +33,21 @@ pub struct PushOptions {
     pub(super) term: Option<Duration>,
     pub(super) rerun: bool,
     pub(super) group: Option<Group>,
+    pub(super) failed_attempts: u32,
 }
 
 impl PushOptions {
     /// Returns the options of [`push`](super::Claims::push): no delay, priority 0, and the worker's term.
     #[must_use]
     pub const fn new() -> Self {
-        Self { delay: Duration::ZERO, priority: 0, term: None, rerun: false, group: None }
+        Self {
+            delay: Duration::ZERO,
+            priority: 0,
+            term: None,
+            rerun: false,
+            group: None,
+            failed_attempts: 0,
+        }
     }
 
     /// Sets the delay before the item can be claimed (default: none).
@@ -64,6 +73,14 @@ impl PushOptions {
         self
     }
 
+    /// Sets how many attempts have failed already (default: 0), to restore an item that was [drained](super::Claims::drain).
+    /// The item gets at least one more.
+    #[must_use]
+    pub const fn failed_attempts(mut self, attempts: u32) -> Self {
+        self.failed_attempts = attempts;
+        self
+    }
+
     /// Replaces an item with the same key instead of failing with [`Exists`](super::PushError::Exists), so that at least
     /// one run after this push sees this item or a newer one. An item that is already reserved for a worker can still run first.
     ///
@@ -71,9 +88,8 @@ impl PushOptions {
     /// once more, with the last item pushed. Otherwise it happens now. The new item has its own options and all its
     /// attempts. It keeps the place of a ready item if it has the same priority and no delay.
     ///
-    /// With a [delay](Self::delay), it gives up that place, so a key that is rerun again and again may never run. A handler
-    /// that reruns its own key erases any rerun that was pushed during its run. See
-    /// [periodic jobs](crate::docs::claims#periodic-jobs).
+    /// With a [delay](Self::delay), it gives up that place, so a key that is rerun again and again may never run. For a
+    /// [periodic job](crate::docs::claims#periodic-jobs), use [`repeat_in`](crate::runner::Job::repeat_in) instead.
     ///
     /// # Example
     ///
@@ -102,10 +118,11 @@ impl PushOptions {
     ///
     /// An item blocks the later ones of its group until it is finished, buried or removed, so also during its delay and
     /// between its retries. Priorities do not reorder a group. A [rerun](Self::rerun) in the same group keeps the item's
-    /// position, and an unburied item goes to the back. In a bounded queue, also set
+    /// position, and an unburied or repeated item goes to the back. In a bounded queue, also set
     /// [`max_group_capacity`](super::Claims::max_group_capacity), or one stuck group can fill it.
     ///
-    /// Groups are identified by a 64-bit hash of `name`, so use one type for all names: `7_u32` and `7_u64` differ.
+    /// Groups are identified by a 64-bit hash of `name`, in which integers count by their value: `7_u32` and `7_u64` are one group.
+    /// Arrays and slices of integers count by their bytes.
     ///
     /// # Example
     ///
@@ -127,8 +144,7 @@ impl PushOptions {
     #[must_use]
     #[doc(alias("ordering key", "message group", "partition key"))]
     pub fn group(mut self, name: impl Hash) -> Self {
-        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(name);
-        self.group = Some(Group::new(hash).unwrap_or(Group::MIN));
+        self.group = Some(group_of(name));
         self
     }
 }
@@ -145,6 +161,10 @@ pub struct Unfinished<K, T> {
     pub attempts: u32,
     /// The error of the last failed attempt.
     pub last_error: Option<Arc<str>>,
+    /// What was left of its delay or backoff. It is zero for a buried item.
+    pub delay: Duration,
+    /// Its priority.
+    pub priority: u8,
     /// The cursor for the next page.
     pub(super) place: u64,
 }
@@ -156,6 +176,8 @@ impl<K: Clone, T> Clone for Unfinished<K, T> {
             item: self.item.clone(),
             attempts: self.attempts,
             last_error: self.last_error.clone(),
+            delay: self.delay,
+            priority: self.priority,
             place: self.place,
         }
     }
@@ -167,6 +189,8 @@ impl<K: fmt::Debug, T> fmt::Debug for Unfinished<K, T> {
             .field("key", &self.key)
             .field("attempts", &self.attempts)
             .field("last_error", &self.last_error)
+            .field("delay", &self.delay)
+            .field("priority", &self.priority)
             .finish_non_exhaustive()
     }
 }

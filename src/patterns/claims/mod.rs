@@ -25,7 +25,7 @@
 //! | run a handler for each item, with retries and shutdown | [`Claims::runner`] |
 //! | apply backpressure | [`Claims::max_capacity`], [`Claims::push_waiting`] |
 //! | claim one item, or several | [`Worker::next`], [`Worker::next_batch`] |
-//! | finish, retry or bury an item | [`Claim`] |
+//! | finish, repeat, retry or bury an item | [`Claim`] |
 //! | inspect and requeue dead letters | [`Claims::buried`], [`Claims::unbury`] |
 //! | shut down, with or without finishing the backlog | [`Claims::close`], [`Claims::drain`] |
 //!
@@ -36,9 +36,11 @@ mod backend;
 mod backlog;
 mod claim;
 mod claimed;
+mod deferred;
 mod dues;
 mod entry;
 mod error;
+mod group_name;
 mod groups;
 mod item;
 mod line;
@@ -47,8 +49,6 @@ mod push;
 mod queue;
 mod shared;
 mod state;
-#[cfg(feature = "tracing")]
-mod unlogged;
 mod worker;
 
 pub use super::next_error::NextError;

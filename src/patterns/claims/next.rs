@@ -141,7 +141,9 @@ impl<K: Key, T> Next<K, T> {
     /// Makes the request fail with [`NextError::Empty`] once no item is ready, delayed or claimed. Buried items do not
     /// count, and the queue stays open.
     ///
-    /// A claimed item may come back, so the request waits for all claims, including this worker's own.
+    /// A claimed item may come back, so the request waits for all claims, including this worker's own. It also waits
+    /// for retries, but buries the items that have failed six times once nothing else is left: see
+    /// [`max_attempts`](super::Claims::max_attempts).
     ///
     /// # Example
     ///
@@ -229,6 +231,7 @@ impl<K: Key, T> Next<K, T> {
             worker.shared.unlock(state);
             match no_item {
                 NoItem::ClaimDue => worker.shared.end_lost_claims(),
+                NoItem::AskAgain => {}
                 NoItem::NotReady => return Poll::Pending,
                 NoItem::Empty => return Poll::Ready(Err(NextError::Empty)),
                 NoItem::Closed => return Poll::Ready(Err(NextError::Closed)),

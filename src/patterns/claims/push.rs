@@ -52,6 +52,7 @@ pub(super) fn try_push<K: Key, T>(
         let error = match rejected {
             Rejected::Closed => PushError::Closed(value),
             Rejected::Exists => PushError::Exists(value),
+            Rejected::Buried => PushError::Buried(value),
             Rejected::Full => PushError::Full(value),
             Rejected::GroupFull(_) => PushError::GroupFull(value),
         };
@@ -110,7 +111,7 @@ impl<K: Key, T> Push<K, T> {
     ///
     /// # Errors
     ///
-    /// Returns the item in a [`PushError`] if its key exists, its term is invalid, the queue is closed, or the timeout
+    /// Returns the item in a [`PushError`] if its key is taken, its term is invalid, the queue is closed, or the timeout
     /// passes.
     pub fn wait(mut self) -> Result<(), PushError<T>> {
         let until = self.timeout.take_deadline();

@@ -23,9 +23,6 @@ use crate::sync::std_arc::Arc;
 use crate::table::lease_table::LeaseTable;
 use crate::timers::standalone;
 
-/// How many attempts an item has, unless the user says otherwise.
-const MAX_ATTEMPTS: u32 = 5;
-
 /// An in-memory job queue whose items have unique keys. Clones share the queue.
 ///
 /// | For | Use |
@@ -117,13 +114,16 @@ where
 impl<K: Key, T: Send + Sync + 'static> From<Leases<K>> for Claims<K, T> {
     fn from(leases: Leases<K>) -> Self {
         leases.assert_of_this_process();
-        Self { owner: Arc::new(Owner(Shared::new(leases, MAX_ATTEMPTS))) }
+        Self { owner: Arc::new(Owner(Shared::new(leases))) }
     }
 }
 
 impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
-    /// Sets how many attempts may fail before an item is [buried](Self::buried) (default: 5). Every item is tried at
-    /// least once, so both 0 and 1 mean no retries.
+    /// Sets how many attempts may fail before an item is [buried](Self::buried) (default: 20, which a runner's
+    /// backoff spreads over about seven hours). Every item is tried at least once, so both 0 and 1 mean no retries.
+    ///
+    /// Unless you set this, a batch does not wait that long. A [closed](Self::close) queue, or a request
+    /// [`until_empty`](super::Next::until_empty), buries the items that have failed six times once nothing else is left.
     ///
     /// # Example
     ///
@@ -140,14 +140,15 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// ```
     #[must_use = "this returns the queue"]
     pub fn max_attempts(self, attempts: u32) -> Self {
-        self.shared().change_current(|state| state.max_attempts = attempts);
+        self.shared().change_current(|state| state.set_max_attempts(attempts));
         self
     }
 
     /// Sets how many items may be ready, delayed or claimed (default: no limit). At the limit [`push`](Self::push) fails
     /// and [`push_waiting`](Self::push_waiting) waits.
     ///
-    /// Buried items do not count, so bad items cannot block the queue. [`unbury`](Self::unbury) ignores the limit.
+    /// Buried items do not count, so bad items cannot block the queue. [`unbury`](Self::unbury) ignores the limit. A capacity
+    /// above 10,000 also lets the queue keep as many [dead letters](Self::buried).
     ///
     /// # Panics
     ///
@@ -157,7 +158,7 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     #[track_caller]
     pub fn max_capacity(self, items: usize) -> Self {
         assert!(items > 0, "the capacity of a queue must be at least 1");
-        self.shared().change(|state| state.producers.capacity = items);
+        self.shared().change(|state| state.set_capacity(items));
         self
     }
 
@@ -262,6 +263,9 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// Returns the dead letters, in the order in which they were buried. These are items that a worker
     /// [buried](super::Claim::bury) or that used all their [attempts](Self::max_attempts). Their keys stay reserved.
     ///
+    /// The queue keeps the newest 10,000, or as many as its [capacity](Self::max_capacity) if that is set and larger. It
+    /// discards older ones, and logs and [counts](QueueMetrics::discarded) each.
+    ///
     /// # Example
     ///
     /// ```
@@ -319,8 +323,7 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     }
 
     /// Removes an item that is ready, delayed or buried, and returns it. Returns `None` if there is none, or if it is
-    /// claimed. A claimed key also keeps its pending [rerun](super::PushOptions::rerun), so this cannot reliably stop a
-    /// [periodic job](crate::docs::claims#periodic-jobs).
+    /// claimed. A claimed key also keeps its pending [rerun](super::PushOptions::rerun).
     ///
     /// # Example
     ///
@@ -367,8 +370,8 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     }
 
     /// Closes the queue to new items. Workers continue until every item is finished or buried, and then their requests
-    /// fail with [`NextError::Closed`](super::NextError::Closed). They also wait for delayed items, such as a job that
-    /// has called `retry_in`.
+    /// fail with [`NextError::Closed`](super::NextError::Closed). They also wait for delayed items, and for
+    /// retries as [`max_attempts`](Self::max_attempts) says. No item is repeated any more.
     ///
     /// To finish a backlog in a way that also works on PostgreSQL, use [`until_empty`](super::Next::until_empty).
     pub fn close(&self) {
@@ -378,6 +381,9 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// Shuts the queue down: it neither accepts nor delivers items, but current claims can finish. The reply completes
     /// when no item is claimed, and returns the remaining items so that you can persist them. [Buried](Self::buried)
     /// items stay in the queue.
+    ///
+    /// To restore the items, push them in this order, each with its delay, priority and attempts. Give them their term and
+    /// their group as you did at first.
     ///
     /// To stop early, a worker drops its claim. That item is returned with the others, and no attempt is counted. To
     /// force a worker to give up its claims, [end](Worker::end) it.
@@ -390,24 +396,33 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// # Example
     ///
     /// ```
-    /// use leasehold::claims::Claims;
+    /// use leasehold::claims::{Claims, PushOptions};
     /// use std::time::Duration;
     ///
     /// let jobs = Claims::new();
-    /// jobs.push("one", 1)?;
-    /// jobs.push("two", 2)?;
-    /// let job = jobs.worker("worker 7", Duration::from_secs(30)).next().wait()?;
-    /// let left = jobs.drain();
-    /// job.finish()?;
-    /// assert_eq!(left.wait()[0].key, "two");
+    /// jobs.push_with("reminder", 1, PushOptions::new().delay(Duration::from_secs(3600)))?;
+    /// let saved = jobs.drain().wait();
+    ///
+    /// let restarted = Claims::new();
+    /// for job in saved {
+    ///     let options = PushOptions::new().delay(job.delay).priority(job.priority).failed_attempts(job.attempts);
+    ///     restarted.push_with(job.key, *job.item, options)?;
+    /// }
+    /// assert_eq!(restarted.stats().delayed, 1);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn drain(&self) -> Reply<Vec<Unfinished<K, T>>> {
         self.shared().change_now(State::drain);
-        let rest = self.shared().clone().rest();
-        Reply::new(async {
-            let rest = rest.await.into_iter();
-            rest.map(|entry| unfinished(&entry.item, entry.failures, entry.place)).collect()
+        let shared = self.shared().clone();
+        let rest = shared.clone().rest();
+        Reply::new(async move {
+            let rest = rest.await;
+            let now = shared.leases.now();
+            let with_delay = |entry: Entry<K, T>| Unfinished {
+                delay: shared.leases.rate().duration_ceil(entry.since.saturating_sub(now)),
+                ..unfinished(&entry.item, entry.failures, entry.place)
+            };
+            rest.into_iter().map(with_delay).collect()
         })
     }
 
@@ -425,8 +440,10 @@ fn unfinished<K: Key, T>(
     Unfinished {
         key: item.key.clone(),
         item: item.value.clone(),
-        attempts: failures.as_ref().map_or(0, |failures| failures.count),
-        last_error: failures.map(|failures| failures.last_error.clone()),
+        attempts: item.attempts(failures.as_deref()),
+        last_error: failures.and_then(|failures| failures.last_error.clone()),
+        delay: Duration::ZERO,
+        priority: item.options.priority,
         place,
     }
 }

@@ -9,6 +9,7 @@ use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 use std::hash::{BuildHasher, Hash};
 
+use super::deferred::{Deferred, Leftover};
 use super::entry::{ClaimId, Entry, Item};
 use super::state::State;
 use crate::collections::key_index::Search;
@@ -26,7 +27,7 @@ use crate::threads::log;
 /// The most claims that one sweep checks, so that a mass expiry delays no other deadline.
 const CHECKS_PER_SWEEP: usize = 1024;
 
-type Items<K, T> = Vec<Arc<Item<K, T>>>;
+type Items<K, T> = Vec<Leftover<K, T>>;
 
 pub(super) struct Shared<K: Key, T> {
     pub(super) leases: Leases<K>,
@@ -69,13 +70,13 @@ pub(super) struct WorkerState<K: Key, T> {
 }
 
 impl<K: Key, T> Shared<K, T> {
-    pub(super) fn new(leases: Leases<K>, max_attempts: u32) -> Arc<Self>
+    pub(super) fn new(leases: Leases<K>) -> Arc<Self>
     where
         T: Send + Sync + 'static,
     {
         let shared = Arc::new_cyclic(|weak: &Weak<Self>| Self {
             hasher: DefaultHashBuilder::default(),
-            state: Lock::new(State::new(leases.rate(), max_attempts)),
+            state: Lock::new(State::new(leases.rate())),
             on_timer: weak_waker(weak.clone(), |it| it.check_on_timer(), Self::drop_items),
             on_end: |shared, id| {
                 let end = move |it: &Arc<Self>| it.change_now(|state| state.end_watching(id));
@@ -149,9 +150,8 @@ impl<K: Key, T> Shared<K, T> {
     #[inline(never)]
     fn serve(&self, mut state: impl DerefMut<Target = State<K, T>>) {
         state.serve();
-        let (wakes, replaced) = state.take_deferred();
-        #[cfg(feature = "tracing")]
-        let unlogged = core::mem::take(&mut state.unlogged);
+        let wakes = state.take_wakes();
+        let deferred = state.deferred.take();
         if let Some(at) = state.next_timer() {
             state.timer.set(self.leases.timebase(), at, || self.on_timer.clone());
         }
@@ -159,15 +159,19 @@ impl<K: Key, T> Shared<K, T> {
         if !wakes.is_empty() {
             lifo::wake(wakes);
         }
-        #[cfg(feature = "tracing")]
-        for attempt in unlogged {
-            attempt.emit();
+        if let Some(deferred) = deferred {
+            self.run_deferred(deferred);
         }
-        if !replaced.is_empty() && log::is_background_thread() {
+    }
+
+    #[inline(never)]
+    fn run_deferred(&self, deferred: Deferred<K, T>) {
+        let leftovers = deferred.log();
+        if !leftovers.is_empty() && log::is_background_thread() {
             // This thread keeps deadlines.
-            (self.drop_later)(replaced);
+            (self.drop_later)(leftovers);
         } else {
-            drop_each(replaced);
+            drop_each(leftovers);
         }
     }
 
@@ -260,8 +264,9 @@ impl<K: Key, T> Shared<K, T> {
 
 /// Drops items one at a time. Their panics do not concern the caller, and a second one during an unwind would abort.
 fn drop_each<K, T>(items: Items<K, T>) {
-    for item in items {
+    for (item, key) in items {
         panics::catch(|| drop(item));
+        panics::catch(|| drop(key));
     }
 }
 

@@ -21,9 +21,10 @@
 //! Times are in ticks of the leases' clock.
 //!
 //! An item passes through [`admission`], [`queueing`], [`delivery`] and [`ending`]. If its worker is lost, [`expiry`] ends
-//! the claim. This file has what concerns the whole queue.
+//! the claim. [`burial`] has the limits on attempts and dead letters. This file has what concerns the whole queue.
 
 mod admission;
+mod burial;
 mod delivery;
 mod ending;
 mod expiry;
@@ -36,13 +37,12 @@ use std::collections::BTreeMap;
 
 use super::backlog::Backlog;
 use super::claimed::Claimed;
+use super::deferred::{Deferred, Leftover};
 use super::dues::Dues;
 use super::entry::{ClaimId, Entry, Item, Outcome, Stage};
 use super::groups::{Group, Groups};
 use super::item::Stats;
 use super::line::{GroupLines, ProducerLine, WorkerLine};
-#[cfg(feature = "tracing")]
-use super::unlogged::Unlogged;
 use crate::clock::TickRate;
 use crate::clock::token_base::{TokenBase, TokenCounter};
 use crate::collections::key_index::{Indexed, KeyIndex};
@@ -56,6 +56,7 @@ use crate::timers::Timer;
 pub(super) enum Rejected {
     Closed,
     Exists,
+    Buried,
     Full,
     GroupFull(Group),
 }
@@ -66,6 +67,8 @@ pub(super) enum NoItem {
     NotReady,
     /// First the caller must [check](State::next_due_claim) the claims that are due.
     ClaimDue,
+    /// Items were [buried](State::bury_long_retries), and the caller must ask again.
+    AskAgain,
     Empty,
     Closed,
     WorkerEnded,
@@ -89,11 +92,7 @@ pub(super) struct State<K: Key, T> {
     drains: BTreeMap<u64, Waker>,
     /// To be woken when the lock is free.
     wakes: Vec<Waker>,
-    /// Items that a rerun has replaced, to be dropped when the lock is free.
-    replaced: Vec<Arc<Item<K, T>>>,
-    /// To be emitted when the lock is free.
-    #[cfg(feature = "tracing")]
-    pub(super) unlogged: Vec<Unlogged>,
+    pub(super) deferred: Deferred<K, T>,
     pub(super) timer: Timer,
     /// Only the counters are kept up to date.
     totals: QueueMetrics,
@@ -108,7 +107,9 @@ pub(super) struct State<K: Key, T> {
     /// The next place, ticket or number of a claim.
     next_number: u64,
     tokens: TokenCounter,
-    pub(super) max_attempts: u32,
+    /// `None` unless the user has set it.
+    max_attempts: Option<u32>,
+    max_buried: usize,
     is_closed: bool,
     /// No item is delivered any more: the queue was drained, or its leases are closed.
     is_stopped: bool,
@@ -134,7 +135,7 @@ impl<K: Key, T> Indexed for State<K, T> {
 }
 
 impl<K: Key, T> State<K, T> {
-    pub(super) fn new(rate: TickRate, max_attempts: u32) -> Self {
+    pub(super) fn new(rate: TickRate) -> Self {
         Self {
             entries: KeyIndex::new(),
             backlog: Backlog::default(),
@@ -149,9 +150,7 @@ impl<K: Key, T> State<K, T> {
             offers: BTreeMap::new(),
             drains: BTreeMap::new(),
             wakes: Vec::new(),
-            replaced: Vec::new(),
-            #[cfg(feature = "tracing")]
-            unlogged: Vec::new(),
+            deferred: Deferred::new(),
             timer: Timer::default(),
             totals: QueueMetrics::with_new_source(),
             requests_since_yield: 0,
@@ -161,7 +160,8 @@ impl<K: Key, T> State<K, T> {
             read: 0,
             next_number: 0,
             tokens: TokenCounter::new(TokenBase::new()),
-            max_attempts,
+            max_attempts: None,
+            max_buried: burial::DEAD_LETTERS,
             is_closed: false,
             is_stopped: false,
         }
@@ -193,9 +193,7 @@ impl<K: Key, T> State<K, T> {
         let is_idle = self.producers.is_empty()
             & self.drains.is_empty()
             & self.wakes.is_empty()
-            & self.replaced.is_empty();
-        #[cfg(feature = "tracing")]
-        let is_idle = is_idle & self.unlogged.is_empty();
+            & self.deferred.is_empty();
         is_idle
             && (self.waiting.is_empty() || self.must_workers_wait())
             && self.dues.first().is_none_or(|(due, _)| due >= self.timer.tick())
@@ -208,7 +206,8 @@ impl<K: Key, T> State<K, T> {
             return false;
         }
         if self.backlog.has_delayed() {
-            return self.backlog.first_delay().is_some_and(|end| end >= self.timer.tick());
+            return !self.is_batch_stuck(self.waiting.has_until_empty())
+                && self.backlog.first_delay().is_some_and(|end| end >= self.timer.tick());
         }
         !self.waiting.has_until_empty() || self.len() > 0
     }
@@ -221,9 +220,11 @@ impl<K: Key, T> State<K, T> {
             self.offers.insert(ticket, id);
             self.wakes.push(waker);
         }
-        if self.is_over() {
+        // The workers of a batch that is stuck ask again, and so end it.
+        let is_stuck = self.is_batch_stuck(true);
+        if self.is_over() || is_stuck && self.is_closed {
             self.wakes.extend(iter::from_fn(|| self.waiting.pop()).map(|(_, _, waker)| waker));
-        } else if self.len() == 0 {
+        } else if self.len() == 0 || is_stuck {
             self.wakes.extend(iter::from_fn(|| self.waiting.pop_until_empty()));
         }
         self.producers.admit(self.len(), &mut self.wakes);
@@ -232,19 +233,19 @@ impl<K: Key, T> State<K, T> {
         }
     }
 
-    /// Takes the wakers to wake and the items to drop. The caller also sets the [next timer](Self::next_timer).
-    pub(super) fn take_deferred(&mut self) -> (Vec<Waker>, Vec<Arc<Item<K, T>>>) {
-        (mem::take(&mut self.wakes), mem::take(&mut self.replaced))
+    /// Takes the wakers to wake. The caller also takes what is deferred, and sets the [next timer](Self::next_timer).
+    pub(super) fn take_wakes(&mut self) -> Vec<Waker> {
+        mem::take(&mut self.wakes)
     }
 
-    /// Returns a reference to each item that the state owns.
-    pub(super) fn items(&self) -> Vec<Arc<Item<K, T>>> {
-        let mut items = self.replaced.clone();
+    /// Returns a reference to each item that the state owns. Nothing is deferred between two changes.
+    pub(super) fn items(&self) -> Vec<Leftover<K, T>> {
+        let mut items = Vec::new();
         for (_, entry) in self.entries.iter() {
-            items.push(entry.item.clone());
+            items.push((entry.item.clone(), None));
         }
         for (rerun, _) in self.reruns.values() {
-            items.push(rerun.clone());
+            items.push((rerun.clone(), None));
         }
         items
     }
@@ -368,7 +369,7 @@ mod tests {
 
     #[test]
     fn finishing_removes_the_check_of_a_claim() {
-        let mut state = State::<u64, ()>::new(TickRate::from_nanos(1_000).unwrap(), 5);
+        let mut state = State::<u64, ()>::new(TickRate::from_nanos(1_000).unwrap());
         let asker = Asker {
             worker: 1,
             term: 1_000_000,
@@ -387,7 +388,7 @@ mod tests {
 
     #[test]
     fn a_waiting_worker_leaves_the_queue_quiet_until_an_item_is_ready() {
-        let mut state = State::<u64, ()>::new(TickRate::from_nanos(1_000).unwrap(), 5);
+        let mut state = State::<u64, ()>::new(TickRate::from_nanos(1_000).unwrap());
         let asker =
             Asker { worker: 1, term: 1, is_ended: false, is_panicking: false, is_runner: true };
         assert!(state.ask(asker, false, &mut None, &mut Some(Waker::noop().clone())).is_err());

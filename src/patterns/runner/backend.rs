@@ -24,8 +24,8 @@ pub trait Backend: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// With `until_empty`, returns [`NextError::Empty`] once no job is ready, delayed or claimed. `Empty`, `Closed` and
-    /// `WorkerEnded` stop the runner. It reports other errors and retries, unless it runs until empty.
+    /// With `until_empty`, returns [`NextError::Empty`] once no job is [left to wait for](super::Runner::until_empty). `Empty`,
+    /// `Closed` and `WorkerEnded` stop the runner. It reports other errors and retries, unless it runs until empty.
     ///
     /// # Cancel safety
     ///
@@ -94,6 +94,26 @@ pub trait BackendClaim: Send + 'static {
     {
         let finished = self.end(Outcome::Finish);
         Reply::new(async { finished.await.map(|()| publish()) })
+    }
+
+    /// Counts the job as finished, but keeps it for another run after `delay`, with all its attempts. A pending rerun takes
+    /// the place of that run. Calls `publish` if this succeeds. The default buries the job, and fails.
+    ///
+    /// # Errors
+    ///
+    /// The reply says why that was not recorded, or may not have been.
+    fn repeat_with(
+        self,
+        delay: Duration,
+        publish: Box<dyn FnOnce() + Send>,
+    ) -> Reply<Result<(), String>>
+    where
+        Self: Sized,
+    {
+        const UNSUPPORTED: &str = "this queue cannot repeat a job";
+        drop((delay, publish));
+        let buried = self.end(Outcome::Bury { error: UNSUPPORTED.into() });
+        Reply::new(async { buried.await.and(Err(UNSUPPORTED.into())) })
     }
 
     /// Moves the job behind the ready ones, without counting an attempt. The default is [`Outcome::Return`].

@@ -78,16 +78,19 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
         self
     }
 
-    /// Stops the runner once no job is ready, delayed or claimed by any worker. Pending retries are waited for; buried
-    /// jobs are not. By default the runner waits for more jobs until the queue is closed.
+    /// Stops the runner once no job is ready, delayed or claimed by any worker. By default the runner waits for more jobs
+    /// until the queue is closed.
+    ///
+    /// It waits for retries, but only for a job's first six attempts, unless `max_attempts` is set. If nothing but such jobs
+    /// is left, the in-process queue buries them, and PostgreSQL keeps them for a later runner.
     pub fn until_empty(mut self) -> Self {
         self.settings.until_empty = true;
         self
     }
 
     /// Sets a callback for logging failures (default: none). It runs on the runner's threads or tasks, and must not
-    /// block. With the feature `tracing`, the queue also emits [events](crate::docs::metrics#tracing-and-other-exporters)
-    /// for failed attempts and burials.
+    /// block. The queue itself [logs](crate::docs::metrics#tracing-and-other-exporters) burials, and with the feature
+    /// `tracing` also failed attempts.
     pub fn on_failure(mut self, report: impl Fn(Failure<'_, K>) + Send + Sync + 'static) -> Self {
         self.settings.on_failure = Box::new(report);
         self

@@ -31,10 +31,9 @@ pub(super) type Publish = Box<dyn FnOnce() + Send>;
 /// What a handler has chosen for its job, besides returning its result.
 #[derive(Default)]
 pub(super) struct Choices {
-    pub(super) is_permanent: bool,
     pub(super) gives_back: bool,
-    /// Replaces the backoff, if the handler returns an error.
-    pub(super) retry_delay: Option<Duration>,
+    /// The time until the next run, if the handler succeeds.
+    pub(super) repeat_delay: Option<Duration>,
     pub(super) on_finish: Vec<Publish>,
 }
 
@@ -42,6 +41,7 @@ pub(super) struct Choices {
 pub(super) enum Ending {
     With(Outcome),
     Publishing(Publish),
+    Repeating(Duration, Publish),
     Requeue,
 }
 
@@ -293,6 +293,7 @@ impl<C: BackendClaim> AnyClaim for ClaimCell<C> {
         match ending {
             Ending::With(outcome) => self.take().end(outcome),
             Ending::Publishing(publish) => self.take().finish_with(publish),
+            Ending::Repeating(delay, publish) => self.take().repeat_with(delay, publish),
             Ending::Requeue => self.take().requeue(),
         }
     }

@@ -1,77 +1,33 @@
 //! Turns a handler's error into the text that the queue stores.
 //!
 //! A handler's error only has to implement `Display`, and need not be `'static`. So neither `Error::source` nor `Any`
-//! is available: known types are recognised by their type id, and [`Permanent`] announces itself when it is displayed.
+//! is available: known types are recognised by their type id, and the [errors that choose a retry](super::retry) announce
+//! themselves when they are displayed.
 
 use core::any::TypeId;
-use core::cell::Cell;
 use core::error::Error;
-use core::fmt::{self, Display};
+use core::fmt::Display;
 use core::iter::successors;
 use std::io;
 
+use super::retry::{Permanent, Retry, RetryIn};
 use crate::patterns::flights::SharedError;
-use crate::sync::locals;
 
 /// The most causes in one text. A chain of sources may be a cycle.
 const MAX_CAUSES: usize = 32;
 
-locals! {
-    /// Set whenever this thread displays a [`Permanent`].
-    static SAW_PERMANENT: Cell<bool> = Cell::new(false);
-}
-
-/// An error that a retry cannot fix. A handler that returns it gets its job buried (dead-lettered) at once.
-///
-/// It works through `?`, inside any error that displays it, such as `anyhow::Error`, and as a source of an error whose
-/// [sources are followed](ErrorFormat). It has no effect if the handler discards it, or converts it to a `String`.
-///
-/// # Example
-///
-/// ```
-/// use leasehold::runner::{Job, Permanent};
-///
-/// fn send(job: Job<String>) -> Result<(), Box<dyn std::error::Error>> {
-///     let (_, host) = job.item().split_once('@').ok_or(Permanent::new("not an email address"))?;
-///     std::net::TcpStream::connect((host, 25))?; // This error is retried.
-///     Ok(())
-/// }
-/// ```
-#[derive(Debug)]
-pub struct Permanent(Box<dyn Error + Send + Sync>);
-
-impl Permanent {
-    /// Wraps an error or a message, and keeps its text and its source.
-    pub fn new(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
-        Self(error.into())
-    }
-}
-
-impl Display for Permanent {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        SAW_PERMANENT.with(|saw| saw.set(true));
-        self.0.fmt(f)
-    }
-}
-
-impl Error for Permanent {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        self.0.source()
-    }
-}
-
 /// Formats an error with its causes.
 ///
-/// It follows [`Error::source`] for `dyn Error`, `io::Error`, [`Permanent`], [`SharedError`] and one type that a backend
-/// adds, also behind a `Box` or a reference. Other types are displayed with `{:#}`, which includes the causes of an `anyhow`
-/// or `eyre` error.
+/// It follows [`Error::source`] for `dyn Error`, `io::Error`, [`Permanent`], [`RetryIn`], [`SharedError`] and one type that
+/// a backend adds, also behind a `Box` or a reference. Other types are displayed with `{:#}`, which includes the causes of an
+/// `anyhow` or `eyre` error.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ErrorFormat {
     added: Option<Recognize>,
 }
 
-/// The text of a handler's error, and whether the error is permanent.
-pub(super) type Examined = (String, bool);
+/// The text of a handler's error, and the retry that it asks for. The box keeps the result of a success small.
+pub(super) type Examined = Box<(String, Retry)>;
 
 type Recognize = fn(Erased<'_>) -> Option<&dyn Error>;
 
@@ -102,10 +58,9 @@ impl ErrorFormat {
         text
     }
 
-    /// Describes a handler's error, and returns whether it contains a [`Permanent`].
+    /// Describes a handler's error, and finds the retry that it asks for.
     pub(super) fn examine<E: Display>(self, error: E) -> Examined {
-        SAW_PERMANENT.with(|saw| saw.set(false));
-        (self.describe(&error), SAW_PERMANENT.with(Cell::get))
+        Box::new(Retry::announced_during(|| self.describe(&error)))
     }
 }
 
@@ -159,6 +114,7 @@ impl<'a> Erased<'a> {
                 .or_else(|| Some(self.cast::<dyn Error + Send + Sync + 'a>()?))
                 .or_else(|| Some(self.cast_sized::<io::Error>()?))
                 .or_else(|| Some(self.cast_sized::<Permanent>()?))
+                .or_else(|| Some(self.cast_sized::<RetryIn>()?))
                 .or_else(|| Some(self.cast_sized::<SharedError>()?))
         }
     }

@@ -7,6 +7,7 @@ use core::time::Duration;
 use super::backend::Delivery;
 use super::claim_cell::{AnyClaim, Publish};
 use super::renew_until::RenewUntil;
+use super::retry::{BoxError, Permanent, RetryIn};
 use crate::id::Token;
 use crate::leases::{Lost, Reply};
 use crate::sync::std_arc::Arc;
@@ -56,37 +57,17 @@ impl<T, K> Job<T, K> {
         self.0.last_error.as_deref()
     }
 
-    /// Marks this attempt's failure as permanent, and returns `error` unchanged. If the handler then returns an error,
-    /// the job is buried instead of retried.
-    ///
-    /// The mark stays on the job even if `error` is discarded, as in `Some(1).ok_or(job.permanent(error))`. Prefer
-    /// [`Permanent`](super::Permanent), and use this only for an error type that cannot contain one.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::runner::Job;
-    ///
-    /// fn send(job: Job<String>) -> Result<(), &'static str> {
-    ///     if !job.item().contains('@') {
-    ///         return Err(job.permanent("not an email address"));
-    ///     }
-    ///     Ok(())
-    /// }
-    /// ```
+    /// Returns `error` as a [`Permanent`] one. If the handler returns that, the job is buried instead of retried.
     #[must_use = "return the error from the handler"]
-    pub fn permanent<E>(&self, error: E) -> E {
-        self.claim().choose(&mut |choices| choices.is_permanent = true);
-        error
+    pub fn permanent(&self, error: impl Into<BoxError>) -> Permanent {
+        Permanent::new(error)
     }
 
-    /// Sets the delay before the next attempt, and returns `error` unchanged. If the handler then returns an error, the
-    /// job is retried `delay` later. That replaces the [backoff](super::Runner::backoff) for this attempt alone, without
-    /// its jitter or bounds.
+    /// Returns `error` with a delay. If the handler returns that, the job is retried `delay` later. This replaces the
+    /// [backoff](super::Runner::backoff) for this attempt alone, without its jitter or bounds.
     ///
-    /// The attempt counts, so the job is buried if it was the last. A [permanent](super::Permanent) error,
-    /// [`give_back`](Self::give_back), a revocation and a pending rerun each override the delay. A handler that panics or
-    /// hangs gets the usual backoff. Of several calls the last one counts, even if its `error` is discarded.
+    /// The attempt counts, so the job is buried if it was the last. A [permanent](Permanent) error,
+    /// [`give_back`](Self::give_back), a revocation and a pending rerun each override the delay.
     ///
     /// Any delay is valid. With zero, the job goes behind the ready ones. With [`Duration::MAX`], it stays delayed until
     /// you remove or rerun it. The rest of its ordering group waits for it, and so do
@@ -104,18 +85,40 @@ impl<T, K> Job<T, K> {
     /// # struct Response { retry_after: Option<Duration> }
     /// # fn post(_url: &str) -> Response { Response { retry_after: None } }
     ///
-    /// fn notify(job: Job<String>) -> Result<(), &'static str> {
+    /// fn notify(job: Job<String>) -> Result<(), Box<dyn std::error::Error>> {
     ///     if let Some(delay) = post(job.item()).retry_after {
-    ///         return Err(job.retry_in(delay, "rate limited"));
+    ///         return Err(job.retry_in(delay, "rate limited").into());
     ///     }
     ///     Ok(())
     /// }
     /// ```
     #[must_use = "return the error from the handler"]
     #[doc(alias = "retry_after")]
-    pub fn retry_in<E>(&self, delay: Duration, error: E) -> E {
-        self.claim().choose(&mut |choices| choices.retry_delay = Some(delay));
-        error
+    pub fn retry_in(&self, delay: Duration, error: impl Into<BoxError>) -> RetryIn {
+        RetryIn { delay, error: error.into() }
+    }
+
+    /// Makes the job run again, `delay` after the handler has returned `Ok`. That run has the same item and all its attempts.
+    /// This one counts as finished. Any other outcome, or [`give_back`](Self::give_back), discards the request.
+    ///
+    /// A [rerun](crate::claims::PushOptions::rerun) that was pushed during this run takes the place of the repeat, so no update
+    /// is lost. A closed in-process queue repeats no job. See [periodic jobs](crate::docs::claims#periodic-jobs).
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::runner::Job;
+    /// use std::time::Duration;
+    ///
+    /// fn poll(job: Job<String>) -> std::io::Result<()> {
+    ///     println!("{} bytes", std::fs::metadata(job.item())?.len());
+    ///     job.repeat_in(Duration::from_secs(60));
+    ///     Ok(())
+    /// }
+    /// ```
+    #[doc(alias("periodic", "recurring", "reschedule"))]
+    pub fn repeat_in(&self, delay: Duration) {
+        self.claim().choose(&mut |choices| choices.repeat_delay = Some(delay));
     }
 
     /// Renews the lease for another term, and returns the fencing token. A handler that runs longer than the term

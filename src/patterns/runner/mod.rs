@@ -30,8 +30,9 @@
 //! | The handler | The job | Counts an attempt |
 //! |---|---|---|
 //! | returns `Ok` | is finished | |
+//! | returns `Ok` after [`Job::repeat_in`] | runs again after that delay | |
 //! | returns `Err`, or panics | is retried after a [backoff](Runner::backoff) | yes |
-//! | returns `Err` after [`Job::retry_in`] | is retried after that delay | yes |
+//! | returns the error of [`Job::retry_in`] | is retried after its delay | yes |
 //! | hangs: neither returns nor [renews](Job::renew) within the term | is retried after a backoff | yes |
 //! | returns a [`Permanent`] error | is buried (dead-lettered) | yes |
 //! | [gives the job back](Job::give_back) | goes back to the queue | no |
@@ -59,7 +60,8 @@
 // | `interrupts`    | ends the waits of a dismissed worker                        | a worker                           |
 // | `tally`         | turns a handler's result into an outcome                    | a worker                           |
 // | `backoff`       | the default delay of a retry                                | a worker                           |
-// | `error_text`    | turns an error into text, and recognises `Permanent`        | a worker                           |
+// | `error_text`    | turns an error into text                                    | a worker                           |
+// | `retry`         | the errors that choose a retry                              | the handler, a worker              |
 // | `job`           | the handler's argument                                      | the handler                        |
 // | `renew_until`   | the future of a handler's wait                              | the handler                        |
 // | `waits`         | keeps a job's lease while any wait is pending               | the handler, a sender, the sweeper |
@@ -94,6 +96,7 @@ mod job;
 mod renew_until;
 mod report;
 mod request;
+mod retry;
 mod running;
 mod settings;
 mod shared;
@@ -106,9 +109,9 @@ mod waits;
 mod worker;
 
 pub use builder::{Runner, Task};
-pub use error_text::Permanent;
 pub use job::Job;
 pub use report::{Failure, Summary};
+pub use retry::{Permanent, RetryIn};
 pub use running::Running;
 pub(crate) use source::{NextJob, NextOptions, into_job};
 

@@ -7,6 +7,7 @@ use super::claim_cell::{Choices, Ending};
 use super::error_text::Examined;
 use super::job::Job;
 use super::report::Summary;
+use super::retry::Retry;
 use crate::sync::panics;
 
 /// How the summary counts an attempt.
@@ -42,29 +43,39 @@ pub(super) fn decide<T, K>(
     backoff: Duration,
 ) -> (Ending, Tally) {
     let claim = job.claim();
-    let Choices { is_permanent, gives_back, retry_delay, on_finish } = claim.take_choices();
+    let Choices { gives_back, repeat_delay, on_finish } = claim.take_choices();
     let (is_over, is_revoked) = (claim.check().is_err(), claim.is_revoked());
     let returned = (Ending::With(Outcome::Return), Tally::Returned);
-    let fail = |error: String, is_permanent, delay| {
+    let fail = |error: String, retry| {
         let tally = Tally::Failed(error.clone());
-        let outcome =
-            if is_permanent { Outcome::Bury { error } } else { Outcome::Retry { delay, error } };
+        let outcome = match retry {
+            Retry::AfterBackoff => Outcome::Retry { delay: backoff, error },
+            Retry::After(delay) => Outcome::Retry { delay, error },
+            Retry::Never => Outcome::Bury { error },
+        };
         (Ending::With(outcome), tally)
     };
     let decision = match handled {
         // The grace has ended, so no other outcome can be recorded.
         _ if is_revoked && is_over => returned,
-        Err(panic) => fail(format!("the handler panicked: {panic}"), is_permanent, backoff),
+        Err(panic) => fail(format!("the handler panicked: {panic}"), Retry::AfterBackoff),
         Ok(_) if gives_back && job.is_stopping() => returned,
         Ok(_) if gives_back => (Ending::Requeue, Tally::Returned),
-        Ok(Ok(())) if on_finish.is_empty() => (Ending::With(Outcome::Finish), Tally::Finished),
-        Ok(Ok(())) => {
-            let publish = || on_finish.into_iter().for_each(|publish| publish());
-            return (Ending::Publishing(Box::new(publish)), Tally::Finished);
+        Ok(Ok(())) if on_finish.is_empty() && repeat_delay.is_none() => {
+            (Ending::With(Outcome::Finish), Tally::Finished)
         }
-        Ok(Err((error, is_marked))) if is_permanent || is_marked => fail(error, true, backoff),
-        Ok(Err(_)) if is_revoked => returned,
-        Ok(Err((error, _))) => fail(error, false, retry_delay.unwrap_or(backoff)),
+        Ok(Ok(())) => {
+            let publish = Box::new(|| on_finish.into_iter().for_each(|publish| publish()));
+            let ending = match repeat_delay {
+                Some(delay) => Ending::Repeating(delay, publish),
+                None => Ending::Publishing(publish),
+            };
+            return (ending, Tally::Finished);
+        }
+        Ok(Err(examined)) => match *examined {
+            (_, Retry::AfterBackoff | Retry::After(_)) if is_revoked => returned,
+            (error, retry) => fail(error, retry),
+        },
     };
     panics::catch(|| drop(on_finish));
     decision

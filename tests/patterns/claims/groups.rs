@@ -36,6 +36,29 @@ fn neither_delays_nor_priorities_reorder_a_group() {
 }
 
 #[test]
+fn equal_numbers_are_one_group() {
+    let new = PushOptions::new();
+    let sevens = [new.group(7_u8), new.group(7_i16), new.group(7_u32), new.group(7_usize)];
+    assert_eq!(sevens, [new.group(7_u64); 4]);
+    assert_eq!(new.group(("shop", -7_i32)), new.group(("shop", -7_i128)));
+    for other in [new.group(1), new.group(u64::MAX), new.group(u128::MAX), new.group("-1")] {
+        assert_ne!(new.group(-1), other);
+    }
+}
+
+#[test]
+fn a_repeated_item_goes_to_the_back_of_its_group() {
+    let queue = Queue::new();
+    let me = queue.worker("ann");
+    (1..=2).for_each(|key| push(&queue, key, 0, PushOptions::new()));
+    for key in [1, 2, 1, 2] {
+        let job = claim(&me);
+        assert_eq!((*job.key(), ready(&me)), (key, vec![]));
+        job.repeat_in(Duration::ZERO).unwrap();
+    }
+}
+
+#[test]
 fn an_item_is_ready_only_since_it_was_unblocked() {
     let queue = Queue::new();
     (1..=2).for_each(|key| push(&queue, key, 0, PushOptions::new()));

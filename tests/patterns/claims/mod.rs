@@ -1,5 +1,6 @@
 //! Work claims: each rule of `docs/claims.md`, with a clock that the tests move.
 
+mod dead_letters;
 mod groups;
 mod hostile;
 mod invariants;
@@ -9,6 +10,7 @@ mod producers;
 mod queue;
 mod reports;
 mod reruns;
+mod restarts;
 // That build has no other crates.
 #[cfg(not(leasehold_tiny))]
 mod runtimes;

@@ -89,6 +89,7 @@ impl Model {
             Item { value, drops: 0, priority, term, attempts: 0, last_error: None, stage };
         match self.items.get(&key).map(|old| (&old.stage, old.priority)) {
             _ if self.is_closed => return Err(PushError::Closed(value)),
+            Some((Stage::Buried, _)) if !rerun => return Err(PushError::Buried(value)),
             Some(_) if !rerun => return Err(PushError::Exists(value)),
             None | Some((Stage::Buried, _)) if self.len() >= self.capacity => {
                 return Err(PushError::Full(value));
@@ -206,6 +207,18 @@ impl Model {
             self.drop_claim(claim);
         }
         is_current
+    }
+
+    pub(crate) fn repeat(&mut self, claim: usize, delay: u64) -> bool {
+        if !self.is_current(claim) || self.is_closed && !self.is_drained {
+            return self.finish(claim);
+        }
+        let stage = self.after(delay);
+        let item = self.items.get_mut(&self.claims[claim].key).unwrap();
+        (item.stage, item.attempts, item.drops, item.last_error) = (stage, 0, 0, None);
+        self.start_rerun(claim);
+        self.claims[claim].ended = Some(Cause::Released);
+        true
     }
 
     /// `delay`: `None` buries the item.

@@ -82,7 +82,7 @@ fn a_key_is_there_until_its_item_is_finished() {
     refused(4);
     queue.world.jump(HOUR);
     claim(&ann).bury("never").unwrap();
-    refused(5);
+    assert_eq!(queue.jobs.push(1, 5), Err(PushError::Buried(5)));
     assert!(queue.jobs.unbury(1) && !queue.jobs.unbury(1));
     claim(&ann).finish().unwrap();
     queue.jobs.push(1, 6).unwrap();

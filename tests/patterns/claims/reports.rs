@@ -123,6 +123,7 @@ fn metrics_show_depth_age_retries_and_dead_letters() {
         r#"leasehold_queue_finished_total{queue="a\"b"} 1"#,
         r#"leasehold_queue_retries_total{queue="a\"b"} 2"#,
         r#"leasehold_queue_dead_letters_total{queue="a\"b"} 3"#,
+        r#"leasehold_queue_discarded_total{queue="a\"b"} 0"#,
     ];
     assert_eq!(samples, expected);
     for once in ["# TYPE leasehold_queue_jobs gauge", "# TYPE leasehold_grants counter", "# EOF"] {

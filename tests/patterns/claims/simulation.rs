@@ -152,7 +152,7 @@ impl Simulation {
 
     fn work(&mut self) {
         let Some((number, mut claim)) = self.any_claim() else { return };
-        match self.random.usize(..12) {
+        match self.random.usize(..13) {
             0..3 => {
                 assert_eq!(claim.renew().is_ok(), self.model.renew(number));
                 self.claims[number] = Some(claim);
@@ -178,6 +178,10 @@ impl Simulation {
             10 => {
                 forget(claim);
                 self.model.claims[number].is_forgotten = true;
+            }
+            11 => {
+                let delay = self.time(2) * self.time(TERM);
+                assert_eq!(claim.repeat_in(ticks(delay)).is_ok(), self.model.repeat(number, delay));
             }
             _ => {
                 let work = || {

@@ -6,6 +6,8 @@ mod faults;
 mod first_term;
 mod growth;
 mod handlers;
+mod outages;
+mod repeats;
 mod retry_in;
 mod simulation;
 mod sweeper;
@@ -17,10 +19,11 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use fastrand::Rng;
-use leasehold::runner::{self, Summary};
+use leasehold::runner::{self, Runner, Running, Summary};
 
-use crate::support::Task;
+use crate::patterns::claims::Queue;
 use crate::support::channel::{Receiver, Sender, channel};
+use crate::support::{TERM, Task};
 
 const GRACE: Duration = Duration::from_secs(1);
 /// How long the sweeper leaves a step of a shutdown to the executor.
@@ -75,5 +78,52 @@ impl Executor {
     /// Runs more rounds than any chain of wakeups in these tests is long.
     fn settle(&mut self) {
         (0..20).for_each(|_| self.round());
+    }
+}
+
+/// A runner on tasks.
+struct Service {
+    queue: Queue,
+    executor: Executor,
+    running: Task<'static, Result<Summary, runner::RunError>>,
+}
+
+impl Service {
+    /// Starts a runner with the default settings.
+    fn new(jobs: u64, handler: impl Fn(Job) -> Work + Send + Sync + 'static) -> Self {
+        Self::start(Queue::with(jobs), |runner| runner, handler)
+    }
+
+    fn start(
+        queue: Queue,
+        configure: fn(Runner<u64, u64>) -> Runner<u64, u64>,
+        handler: impl Fn(Job) -> Work + Send + Sync + 'static,
+    ) -> Self {
+        let executor = Executor::new(0);
+        let runner = configure(queue.jobs.runner("ann", TERM));
+        let running: Running = runner.spawn_tasks(executor.spawner(), handler).unwrap();
+        let mut service = Self { queue, executor, running: Task::new(running) };
+        service.after(Duration::ZERO);
+        service
+    }
+
+    /// Lets time pass at once, and returns the totals of finished jobs, retries and dead letters.
+    fn after(&mut self, time: Duration) -> [u64; 3] {
+        self.queue.world.jump(time);
+        self.executor.settle();
+        while self.executor.tasks.iter().any(Task::is_woken) {
+            self.executor.settle();
+        }
+        let metrics = self.queue.jobs.metrics();
+        [metrics.finished, metrics.retries, metrics.dead_letters]
+    }
+
+    /// Does the same in 600 steps.
+    fn during(&mut self, time: Duration) -> [u64; 3] {
+        (0..600).map(|_| self.after(time / 600)).fold([0; 3], |_, totals| totals)
+    }
+
+    fn has_stopped(&mut self) -> bool {
+        self.running.poll().map(Result::unwrap).is_some()
     }
 }

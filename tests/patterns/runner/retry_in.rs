@@ -4,13 +4,13 @@ use std::future::ready;
 use std::time::Duration;
 
 use leasehold::claims::PushOptions;
-use leasehold::runner::{Permanent, Running};
+use leasehold::runner::Permanent;
 
-use super::{Executor, Job, Work, fail, hang};
+use super::{Boxed, Job, Service, Work, fail, hang};
 use crate::patterns::claims::Queue;
 use crate::support::hazards::eventually;
 use crate::support::keys::planned_panic;
-use crate::support::{LIMIT, TERM, TICK, Task};
+use crate::support::{LIMIT, TERM, TICK};
 
 /// The longest first delay of the default backoff.
 const FIRST_BACKOFF: Duration = Duration::from_millis(1_500);
@@ -19,45 +19,17 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 type Handler = fn(Job) -> Work;
 
-/// A runner on tasks, with the default settings.
-struct Service {
-    queue: Queue,
-    executor: Executor,
-    _running: Running,
-}
-
-impl Service {
-    fn new(jobs: u64, handler: impl Fn(Job) -> Work + Send + Sync + 'static) -> Self {
-        let queue = Queue::with(jobs);
-        let executor = Executor::new(0);
-        let runner = queue.jobs.runner("ann", TERM).on_failure(|_| ());
-        let running = runner.spawn_tasks(executor.spawner(), handler).unwrap();
-        let mut service = Self { queue, executor, _running: running };
-        service.after(Duration::ZERO);
-        service
-    }
-
-    /// Lets time pass, and returns the totals of finished jobs, retries and dead letters.
-    fn after(&mut self, time: Duration) -> [u64; 3] {
-        self.queue.world.jump(time);
-        self.executor.settle();
-        while self.executor.tasks.iter().any(Task::is_woken) {
-            self.executor.settle();
-        }
-        let metrics = self.queue.jobs.metrics();
-        [metrics.finished, metrics.retries, metrics.dead_letters]
-    }
-}
-
 fn retry_in(job: &Job, delay: Duration) -> Work {
-    Box::pin(ready(Err(job.retry_in(delay, "rate limited".into()))))
+    Box::pin(ready(Err(job.retry_in(delay, "rate limited").into())))
 }
 
 #[test]
 fn each_attempt_counts_and_comes_exactly_after_the_delay() {
-    const JOBS: u64 = 2_000;
+    const JOBS: u64 = 200;
     for delay in [TICK, DAY] {
-        let mut service = Service::new(JOBS, move |job| retry_in(&job, delay));
+        let queue = Queue::with(JOBS);
+        _ = queue.jobs.clone().max_attempts(5);
+        let mut service = Service::start(queue, |it| it, move |job| retry_in(&job, delay));
         for attempts in 1..5 {
             assert_eq!(service.after(delay - TICK), [0, attempts * JOBS, 0]);
             let [_, retries, buried] = service.after(TICK);
@@ -70,7 +42,7 @@ fn each_attempt_counts_and_comes_exactly_after_the_delay() {
 }
 
 #[test]
-fn the_last_call_counts_and_only_for_its_attempt() {
+fn a_delay_counts_only_for_its_attempt() {
     let mut service = Service::new(1, |job| {
         if job.attempt() > 1 {
             return fail(job);
@@ -86,26 +58,34 @@ fn the_last_call_counts_and_only_for_its_attempt() {
 }
 
 #[test]
-fn only_a_plain_error_uses_the_delay() {
+fn only_the_error_that_the_handler_returns_counts() {
+    fn returning(error: impl Into<Boxed>) -> Work {
+        Box::pin(ready(Err(error.into())))
+    }
     let give_back: Handler = |job| {
         job.give_back();
-        fail(job)
+        retry_in(&job, DAY)
     };
-    let cases: [(&str, Handler, [u64; 3]); 7] = [
+    let cases: [(&str, Handler, [u64; 3]); 10] = [
         ("succeeds", |_| Box::pin(ready(Ok(()))), [1, 0, 0]),
-        ("wraps", |_| Box::pin(ready(Err(Permanent::new("gone").into()))), [0, 0, 1]),
-        ("marks", |job| Box::pin(ready(Err(job.permanent("gone".into())))), [0, 0, 1]),
+        ("fails", fail, [1, 1, 0]),
         ("panics", |_| planned_panic(), [1, 1, 0]),
         ("hangs", hang, [1, 1, 0]),
         ("gives back", give_back, [0, 0, 0]),
-        ("fails", fail, [0, 1, 0]),
+        ("delays", |job| retry_in(&job, DAY), [0, 1, 0]),
+        ("delays twice", |job| returning(job.retry_in(TICK, job.retry_in(DAY, "no"))), [1, 1, 0]),
+        ("gives up", |job| returning(job.permanent("gone")), [0, 0, 1]),
+        ("delays that", |job| returning(job.retry_in(DAY, Permanent::new("gone"))), [0, 0, 1]),
+        ("wraps a delay", |job| returning(job.permanent(job.retry_in(DAY, "gone"))), [0, 0, 1]),
     ];
     for (name, rest, expected) in cases {
         let mut service = Service::new(1, move |job| {
             if job.attempt() > 1 {
                 return Box::pin(ready(Ok(())));
             }
-            _ = job.retry_in(DAY, "discarded");
+            // Displaying an error, as a log does, changes nothing either.
+            assert_eq!(job.retry_in(DAY, "discarded").to_string(), "discarded");
+            assert_eq!(job.permanent("discarded").to_string(), "discarded");
             rest(job)
         });
         service.after(LIMIT);
@@ -119,12 +99,12 @@ fn extreme_delays_lose_no_job() {
         1 => retry_in(&job, Duration::ZERO),
         _ => retry_in(&job, Duration::MAX),
     });
-    assert_eq!(service.after(Duration::ZERO), [0, 5, 1]);
-    assert_eq!(service.after(1_000 * DAY), [0, 5, 1]);
+    assert_eq!(service.after(Duration::ZERO), [0, 20, 1]);
+    assert_eq!(service.after(1_000 * DAY), [0, 20, 1]);
     assert_eq!(service.queue.jobs.stats().delayed, 1);
 
     service.queue.jobs.push_with(2, 1, PushOptions::new().rerun()).unwrap();
-    assert_eq!(service.after(Duration::ZERO), [0, 9, 2]);
+    assert_eq!(service.after(Duration::ZERO), [0, 39, 2]);
 }
 
 #[test]

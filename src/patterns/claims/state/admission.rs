@@ -23,8 +23,9 @@ impl<K: Key, T> State<K, T> {
         if self.is_closed || self.is_stopped && !tickets.is_empty() {
             return Err(Rejected::Closed);
         }
-        if existing.is_some() && !item.options.rerun {
-            return Err(Rejected::Exists);
+        if let Some(id) = existing.filter(|_| !item.options.rerun) {
+            let is_buried = matches!(self.entries[id].stage, Stage::Buried);
+            return Err(if is_buried { Rejected::Buried } else { Rejected::Exists });
         }
         let needs_room = existing.is_none_or(|id| matches!(self.entries[id].stage, Stage::Buried));
         // Without delivery, the room would never come.
@@ -59,7 +60,9 @@ impl<K: Key, T> State<K, T> {
         let stays_ready = entry.turn_at <= self.backlog.horizon() && ready_at <= self.now;
         match entry.stage {
             Stage::Claimed(_) => {
-                self.replaced.extend(self.reruns.insert(id, (item, ready_at)).map(|(old, _)| old));
+                if let Some((old, _)) = self.reruns.insert(id, (item, ready_at)) {
+                    self.deferred.drop_later(old, None);
+                }
             }
             // It keeps its place. Otherwise a key that is updated often would never reach the front.
             Stage::Ready | Stage::Delayed if stays_ready && has_same_priority && has_same_group => {

@@ -63,6 +63,10 @@ impl<K: Key, T> State<K, T> {
         if until_empty && self.len() == 0 {
             return Err(NoItem::Empty);
         }
+        if self.is_batch_stuck(until_empty) {
+            self.bury_long_retries();
+            return Err(NoItem::AskAgain);
+        }
         // Queue the worker. `serve` reserves an item for it, and wakes it.
         if let Some(waker) = waker.take() {
             let number = self.number();

@@ -1,12 +1,13 @@
 //! How a claim ends, and what becomes of its item.
 
+use core::time::Duration;
+
 use super::State;
 use crate::key::Key;
 use crate::leases::{Cause, Watch};
+use crate::monitor::attempts::JobEvent;
 use crate::patterns::claims::claimed::Claimed;
 use crate::patterns::claims::entry::{ClaimId, Entry, Failures, Item, Outcome, Stage};
-#[cfg(feature = "tracing")]
-use crate::patterns::claims::unlogged::Unlogged;
 use crate::sync::std_arc::Arc;
 
 /// What is left of an item that was finished, for the caller to drop.
@@ -59,13 +60,13 @@ impl<K: Key, T> State<K, T> {
         let Claimed { is_in_batch, delay_if_lost, .. } = *self.claimed(id)?;
         let id = id.entry;
         let stage = self.leave_stage(id);
-        #[cfg(feature = "tracing")]
-        self.unlogged.extend(Unlogged::new(&self.entries[id], &outcome));
         if let Some((item, ready_at)) = self.reruns.remove(&id) {
             match outcome {
-                Outcome::Finished => self.totals.finished += 1,
+                Outcome::Finished | Outcome::Repeated(_) => self.totals.finished += 1,
                 // The key runs again, so even a last attempt leaves no dead letter.
-                Outcome::Failed(..) | Outcome::Crashed(_) | Outcome::Buried(_) => {
+                Outcome::Failed(error, _) | Outcome::Crashed(error) | Outcome::Buried(error) => {
+                    self.entries[id].count_failure(error);
+                    self.deferred.log_later(JobEvent::Failed, &self.entries[id]);
                     self.totals.retries += 1;
                 }
                 Outcome::NotClaimed | Outcome::KeyHeld(_) | Outcome::Dropped => {}
@@ -75,10 +76,11 @@ impl<K: Key, T> State<K, T> {
             self.schedule(id, ready_at.max(at));
             return Some(stage);
         }
+        let has_attempts = self.entries[id].attempts().saturating_add(1) < self.max_attempts();
         let entry = &mut self.entries[id];
-        let has_attempts = entry.attempts().saturating_add(1) < self.max_attempts;
         match outcome {
             Outcome::Finished => unreachable!("a rerun stays until its claim ends"),
+            Outcome::Repeated(delay) => self.repeat(id, delay),
             Outcome::NotClaimed => {
                 self.backlog.add_ready(entry.item.options.priority, entry.turn(id));
             }
@@ -101,20 +103,28 @@ impl<K: Key, T> State<K, T> {
         Some(stage)
     }
 
-    /// Counts a failed attempt. Buries the item unless there is a tick for its retry.
-    fn fail(&mut self, id: usize, last_error: Arc<str>, retry_at: Option<u64>) {
-        let entry = &mut self.entries[id];
-        let count = entry.attempts().saturating_add(1);
-        entry.failures = Some(Arc::new(Failures { count, last_error }));
-        entry.drops = 0;
-        // The caller has just listed this attempt.
-        #[cfg(feature = "tracing")]
-        if let Some(attempt) = self.unlogged.last_mut() {
-            attempt.is_buried = retry_at.is_none();
+    /// Schedules the next run of an item that has succeeded, behind the other items of its group.
+    fn repeat(&mut self, id: usize, delay: Duration) {
+        self.totals.finished += 1;
+        // The workers of a closed queue would never stop. A drained one returns the item for saving.
+        if self.is_closed && !self.is_stopped {
+            return self.discard(id);
         }
-        let Some(retry_at) = retry_at else { return self.bury(id) };
-        self.totals.retries += 1;
-        self.schedule(id, retry_at);
+        let entry = &mut self.entries[id];
+        entry.forget_failures();
+        if let Some(group) = entry.item.options.group {
+            self.advance_group(group, id);
+        }
+        self.schedule(id, self.after(delay));
+    }
+
+    /// Counts a failed attempt. Buries the item unless there is a tick for its retry.
+    fn fail(&mut self, id: usize, error: Arc<str>, retry_at: Option<u64>) {
+        self.entries[id].count_failure(error);
+        match retry_at {
+            Some(at) => self.retry(id, at),
+            None => self.bury(id, JobEvent::FailedAndBuried),
+        }
     }
 
     /// Returns how the lease of a claim ended, which its worker has dropped, and whether the worker was panicking when

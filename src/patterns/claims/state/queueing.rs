@@ -35,19 +35,6 @@ impl<K: Key, T> State<K, T> {
         self.backlog.advance(limit);
     }
 
-    /// Buries an item: it is not tried again.
-    pub(super) fn bury(&mut self, id: usize) {
-        let place = self.number();
-        let entry = &mut self.entries[id];
-        entry.stage = Stage::Buried;
-        entry.place = place;
-        self.buried.insert(place, id);
-        self.totals.dead_letters += 1;
-        if let Some(group) = entry.item.options.group {
-            self.leave_group(group, id);
-        }
-    }
-
     /// Makes a buried item ready again, with no failed attempts. `false`: it is not buried.
     pub(crate) fn unbury(&mut self, id: usize) -> bool {
         let is_buried = matches!(self.entries[id].stage, Stage::Buried);
@@ -67,7 +54,7 @@ impl<K: Key, T> State<K, T> {
         entry.failures = None;
         entry.drops = 0;
         let left = entry.item.options.group.filter(|old| Some(*old) != item.options.group);
-        self.replaced.push(mem::replace(&mut entry.item, item));
+        self.deferred.drop_later(mem::replace(&mut entry.item, item), None);
         left.into_iter().for_each(|group| self.leave_group(group, id));
     }
 
@@ -96,10 +83,15 @@ impl<K: Key, T> State<K, T> {
     /// Unblocks the next item of a group, if the entry was its head.
     #[inline(never)]
     pub(super) fn leave_group(&mut self, group: Group, id: usize) {
+        self.advance_group(group, id);
+        self.admit_to_group(group);
+    }
+
+    /// Does the same, but keeps the entry's share of the group's capacity from waiting producers.
+    pub(super) fn advance_group(&mut self, group: Group, id: usize) {
         if let Some(next) = self.groups.advance(group, id) {
             self.schedule(next, self.entries[next].since.max(self.now));
         }
-        self.admit_to_group(group);
     }
 
     /// Reserves the free capacity of a group for the producers that wait for it.
@@ -114,6 +106,12 @@ impl<K: Key, T> State<K, T> {
             self.leave_group(group, id);
         }
         entry
+    }
+
+    /// Removes an item that is in no stage any more, and has it dropped when the lock is free.
+    pub(super) fn discard(&mut self, id: usize) {
+        let Entry { item, lease_key, .. } = self.remove(id);
+        self.deferred.drop_later(item, lease_key);
     }
 
     /// Removes an item that no worker has.

@@ -69,8 +69,8 @@ async fn a_dead_letter_has_the_cause_of_a_database_error() {
 #[tokio::test]
 async fn failed_attempts_and_burials_are_logged_as_those_of_the_in_process_queue() {
     let handler = |job: Job<String>| match job.item().as_str() {
-        "fails" => Err("no luck"),
-        "is invalid" => Err(job.permanent("invalid")),
+        "fails" => Err(Box::<dyn std::error::Error>::from("no luck")),
+        "is invalid" => Err(job.permanent("invalid").into()),
         _ => Ok(()),
     };
     let no_delay = Duration::ZERO..=Duration::ZERO;

@@ -228,9 +228,9 @@ fn a_runner_retries_then_buries_and_the_metrics_show_it() {
     let runner = jobs.runner("ann", LONG).concurrency(3).backoff(NOW..=NOW).on_failure(|_| ());
     let running =
         runner.until_empty().spawn_threads(|job: Job<u32>| match (job.item(), job.attempt()) {
-            (1, _) | (2, 1) => Err("failed"),
+            (1, _) | (2, 1) => Err(Box::<dyn std::error::Error>::from("failed")),
             (3, 1) => resume_unwind(Box::new(())),
-            (4, _) => Err(job.permanent("no use")),
+            (4, _) => Err(job.permanent("no use").into()),
             _ => Ok(()),
         });
     let summary = running.unwrap().wait().unwrap();
@@ -312,7 +312,7 @@ fn a_slow_attempt_and_its_retry_publish_one_result() {
 
 #[tokio::test]
 async fn a_handler_chooses_its_delay_on_tasks_and_on_threads() {
-    fn handle(job: Job<u32>) -> Result<(), &'static str> {
+    fn handle(job: Job<u32>) -> Result<(), leasehold::runner::RetryIn> {
         Err(match job.item() {
             1 => job.retry_in(Duration::MAX, "never"),
             2 => job.retry_in(NOW, "at once"),
