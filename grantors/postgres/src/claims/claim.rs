@@ -117,6 +117,23 @@ impl<T: ?Sized> Claim<T> {
         self.end(Outcome::Finished)
     }
 
+    /// Finishes this run, and keeps the item for another one after `delay`, with no failed attempts. A
+    /// [rerun](super::PushOptions::rerun) that was pushed during the run replaces it, with its own item and delay.
+    ///
+    /// A delay saturates at 1,000 years. [`finish_in`](Self::finish_in) removes the item, so fence the transactions of a
+    /// periodic job with [`guard`](crate::guard()).
+    ///
+    /// # Errors
+    ///
+    /// As [`finish`](Self::finish).
+    ///
+    /// # Cancel safety
+    ///
+    /// The call ends the claim. Dropping the reply loses only the confirmation.
+    pub fn repeat_in(self, delay: Duration) -> Reply<Result<(), EndError>> {
+        self.end(Outcome::Repeated(delay))
+    }
+
     /// Finishes the item in a transaction of yours, if the claim is the current one. If the transaction is rolled back, the
     /// worker still has the claim.
     ///

@@ -22,6 +22,8 @@ pub(crate) enum CallError {
 pub enum PushError {
     /// The queue has an item with this key, which is not finished yet.
     Exists,
+    /// A [dead letter](super::Claims::buried) has this key, so nothing runs for it.
+    Buried,
     /// There was no answer, so the item may have been pushed. Push it again: if it [exists](Self::Exists) then, it was. If a
     /// worker has finished it by then, it is done a second time.
     Unanswered,
@@ -40,6 +42,9 @@ impl fmt::Display for PushError {
         match self {
             Self::Exists => f.write_str(
                 "an unfinished item has this key: use another key, or `PushOptions::rerun` to replace the item",
+            ),
+            Self::Buried => f.write_str(
+                "a dead letter has this key: `unbury` or `remove` it, or replace it with `PushOptions::rerun`",
             ),
             Self::Unanswered => f.write_str(
                 "no response from PostgreSQL; the push may have succeeded, so a retry may return `Exists`",

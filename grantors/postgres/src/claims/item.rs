@@ -103,6 +103,8 @@ pub(super) enum Outcome {
     /// Its worker cannot decode it, and leaves it to others: it is ready again after the delay.
     Deferred(Duration),
     Finished,
+    /// Finished, and due again after the delay.
+    Repeated(Duration),
     Failed(Duration, Arc<str>),
     /// Its worker panicked or hung, possibly over another item of the same batch.
     /// Without an error text, the cause is that of the lease's end.
@@ -115,9 +117,10 @@ impl Outcome {
     pub(super) fn is_return(&self) -> bool {
         match self {
             Self::Restored | Self::Dropped => true,
-            Self::Deferred(delay) | Self::Failed(delay, _) | Self::Lost(delay, _) => {
-                delay.is_zero()
-            }
+            Self::Deferred(delay)
+            | Self::Repeated(delay)
+            | Self::Failed(delay, _)
+            | Self::Lost(delay, _) => delay.is_zero(),
             Self::Finished | Self::Buried(_) => false,
         }
     }

@@ -11,6 +11,7 @@ mod json;
 mod options;
 mod payload;
 mod queue;
+mod receipt;
 mod worker;
 
 pub use backend::JobExt;

@@ -41,10 +41,10 @@ impl Default for PushOptions {
 }
 
 impl PushOptions {
-    /// Returns the options of [`Claims::push`](super::Claims::push): no delay, priority 0, and 5 attempts.
+    /// Returns the options of [`Claims::push`](super::Claims::push): no delay, priority 0, and 20 attempts.
     #[must_use]
     pub const fn new() -> Self {
-        Self { delay: Duration::ZERO, priority: 0, max_attempts: 5, rerun: false }
+        Self { delay: Duration::ZERO, priority: 0, max_attempts: 20, rerun: false }
     }
 
     /// Sets the time after which the item can be claimed (default: at once). A push rejects more than 1,000 years.
@@ -62,23 +62,23 @@ impl PushOptions {
         self
     }
 
-    /// Sets how often the item is tried (default: 5). When that many attempts have failed, the item is
-    /// [buried](super::Claims::buried). 0 means 1.
+    /// Sets how often the item is tried (default: 20, which last about 7 hours with a runner's default backoff). When that
+    /// many attempts have failed, the item is [buried](super::Claims::buried). 0 means 1.
+    ///
+    /// [`until_empty`](super::Next::until_empty) waits for the first 6 of 20 attempts, and for all of any other number.
     #[must_use]
     pub const fn max_attempts(mut self, attempts: u32) -> Self {
         self.max_attempts = attempts;
         self
     }
 
-    /// Makes sure that the key is processed with this item, instead of failing with [`PushError::Exists`].
+    /// Makes sure that the key is processed with this item, instead of failing with [`PushError::Exists`] or
+    /// [`PushError::Buried`].
     ///
     /// If the push sees the key claimed, this item replaces the running one after that claim ends. A ready, delayed or
     /// buried item is replaced when the push commits, and a ready one keeps its place unless the priority or a delay
     /// moves it. An item that another transaction has locked is replaced after that transaction ends. The latest item wins,
-    /// and starts with no failed attempts. So a handler that reruns its own key erases any rerun that was pushed during its run.
-    ///
-    /// The old item can still be delivered if its claim or lock ends while another `rerun`, `remove` or `unbury` of the key
-    /// is uncommitted, or if over 1,000 claims with reruns end at once. The latest item still runs afterwards.
+    /// and starts with no failed attempts. To run a job again with its own item, use [`repeat_in`](super::Claim::repeat_in).
     #[must_use]
     pub const fn rerun(mut self) -> Self {
         self.rerun = true;
@@ -108,9 +108,9 @@ impl Push {
             )));
         }
         let sql = if rerun {
-            "SELECT {schema}.rerun($1, $2, $3, $4 * interval '1 microsecond', $5, $6)"
+            "SELECT CASE WHEN {schema}.rerun($1, $2, $3, $4 * interval '1 microsecond', $5, $6) THEN text 'pushed' END"
         } else {
-            "SELECT {schema}.push($1, $2, $3, $4 * interval '1 microsecond', $5, $6)"
+            "SELECT {schema}.try_push($1, $2, $3, $4 * interval '1 microsecond', $5, $6)"
         };
         let max_attempts = i32::try_from(max_attempts.max(1)).unwrap_or(i32::MAX);
         Ok(Self {
@@ -121,5 +121,14 @@ impl Push {
             priority: priority.into(),
             max_attempts,
         })
+    }
+
+    /// Interprets what [`sql`](Self::sql) has returned.
+    pub(super) fn result(answer: &str) -> Result<(), PushError> {
+        match answer {
+            "pushed" => Ok(()),
+            "buried" => Err(PushError::Buried),
+            _ => Err(PushError::Exists),
+        }
     }
 }

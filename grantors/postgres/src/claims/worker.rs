@@ -5,7 +5,7 @@ use std::future::Future;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use leasehold::claims::NextError;
 use leasehold::{AcquireError, Holder, Lease};
@@ -36,7 +36,7 @@ pub struct Worker<T: ?Sized = str> {
     name: Arc<str>,
     pub(super) driver: Arc<Handle>,
     decode: Decode<T>,
-    deferral: Option<Arc<Deferral>>,
+    deferral: Arc<Deferral>,
     pub(super) reporter: Reporter,
     own_loop: Option<WorkerLoop>,
 }
@@ -46,7 +46,7 @@ impl<T: ?Sized> Worker<T> {
         holder: Holder<Item>,
         driver: Arc<Handle>,
         decode: Decode<T>,
-        deferral: Option<Arc<Deferral>>,
+        deferral: Arc<Deferral>,
     ) -> Self {
         let (name, reporter) = (holder.name().replace('\0', " ").into(), Reporter::default());
         let own_loop = Some(WorkerLoop::default());
@@ -102,7 +102,14 @@ impl<T: ?Sized> Worker<T> {
             timeout: None,
             until_empty: false,
         };
-        NextBatch { worker: self.clone(), wish, ticket: None, validated: None, timer: None }
+        NextBatch {
+            worker: self.clone(),
+            wish,
+            ticket: None,
+            validated: None,
+            timer: None,
+            began: None,
+        }
     }
 
     /// Ends the worker: its requests that wait fail, so do all later ones, and all its claims end. Their items go to other
@@ -162,8 +169,7 @@ impl<T: ?Sized> Worker<T> {
         let (space, key) = (&self.driver.space, &content.key);
         decode_safely(self.decode, &content.value).map_err(|reason| {
             let reason = storable(reason);
-            let deferral = self.deferral.as_ref().and_then(|it| it.delay(key, &content.value));
-            let Some((delay, is_first)) = deferral else {
+            let Some((delay, is_first)) = self.deferral.delay(key, &content.value) else {
                 self.reporter.burial(space, key, item.grant().attempt, &reason);
                 return Outcome::Buried(reason);
             };
@@ -221,7 +227,13 @@ impl<T: ?Sized> Next<T> {
     }
 
     /// Makes the request fail with [`NextError::Empty`] once no item is ready, delayed or claimed by any worker of any
-    /// process. Buried items do not count.
+    /// process. These do not count, and stay in the queue:
+    ///
+    /// - buried items;
+    /// - items that wait for a retry after at least 6 of the default 20 attempts have failed;
+    /// - items that this worker [cannot decode](super::Claims::defer_undecodable).
+    ///
+    /// Leaving the last two kinds is logged.
     ///
     /// # Example
     ///
@@ -277,6 +289,8 @@ pub struct NextBatch<T: ?Sized = str> {
     /// The driver's count of interrupts when the worker was last validated.
     validated: Option<u64>,
     timer: Option<Pin<Box<Sleep>>>,
+    /// With `until_empty`: when it was first polled, or when the loop that it continues began.
+    began: Option<Instant>,
 }
 
 impl<T: ?Sized> NextBatch<T> {
@@ -303,7 +317,11 @@ impl<T: ?Sized> NextBatch<T> {
     }
 
     fn poll_claims(&mut self, cx: &mut Context<'_>) -> Poll<Result<Vec<Claim<T>>, NextError>> {
-        let Self { worker, wish, ticket, validated, timer } = self;
+        let Self { worker, wish, ticket, validated, timer, began } = self;
+        if wish.until_empty && began.is_none() {
+            let own_loop = wish.own_loop.as_ref().filter(|_| wish.waits);
+            *began = Some(own_loop.and_then(WorkerLoop::began).unwrap_or_else(Instant::now));
+        }
         while let Poll::Ready(step) = worker.driver.poll(wish, (ticket, validated), cx.waker())? {
             let Step::Lease(items) = step else {
                 worker.validate()?;
@@ -314,6 +332,12 @@ impl<T: ?Sized> NextBatch<T> {
                 return Poll::Ready(Ok(claims));
             }
             *validated = None;
+            if wish.until_empty {
+                worker.deferral.check_soon(&worker.driver);
+            }
+        }
+        if began.is_some() && worker.deferral.drained_at() >= *began {
+            return Poll::Ready(Err(NextError::Empty));
         }
         let Some(limit) = wish.timeout else { return Poll::Pending };
         let timer = timer.get_or_insert_with(|| Box::pin(worker.driver.sleep(limit)));

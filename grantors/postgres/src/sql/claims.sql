@@ -55,6 +55,7 @@ $leasehold$;
 --   kind    | the item                                                         | counts an attempt
 --   renew   | stays claimed for `time`                                         |
 --   finish  | is deleted                                                       |
+--   repeat  | is ready after `time`, without attempts or an error              |
 --   restore | gets its old place back, which is `time` after 1970              | no
 --   return  | is ready after `time`                                            | no
 --   retry   | is ready after `time`, or buried if that was its last attempt    | yes
@@ -113,8 +114,8 @@ BEGIN
         RETURN QUERY WITH updated AS (
             UPDATE {schema}.item i SET
                 claim = CASE WHEN m.kind = 'renew' THEN i.claim END,
-                attempts = i.attempts - (m.kind IN ('restore', 'return'))::int,
-                last_error = coalesce({schema}.storable(m.error), i.last_error),
+                attempts = CASE WHEN m.kind = 'repeat' THEN 0 ELSE i.attempts - (m.kind IN ('restore', 'return'))::int END,
+                last_error = CASE WHEN m.kind <> 'repeat' THEN coalesce({schema}.storable(m.error), i.last_error) END,
                 due = CASE
                     WHEN m.kind = 'renew' THEN greatest(i.due, clock_timestamp() + m.us * interval '1 microsecond')
                     WHEN m.kind = 'restore' THEN timestamptz 'epoch' + m.us * interval '1 microsecond'
@@ -172,6 +173,8 @@ DECLARE
                     THEN 'the key or the item cannot be converted to UTF-8'
             END AS fault
         FROM {schema}.item i WHERE i.space = of_space AND i.priority = level AND i.due <= at
+            -- An item with a follow-up was replaced.
+            AND (SELECT f.key FROM {schema}.follow_up f WHERE f.space = of_space AND f.key = i.key) IS NULL
         ORDER BY i.due FOR UPDATE SKIP LOCKED;
     ready record;
     next_due timestamptz;
@@ -334,6 +337,9 @@ BEGIN
         SELECT i.ctid AS place, i.due, i.attempts,
             octet_length(i.key) + octet_length(i.item) + coalesce(octet_length(i.last_error), 0) AS size
         FROM {schema}.item i WHERE i.space = of_space AND i.priority = level AND i.due <= at
+            -- As in `take_items`. The first condition is evaluated once, and usually spares the lookups.
+            AND (NOT EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = of_space)
+                OR (SELECT f.key FROM {schema}.follow_up f WHERE f.space = of_space AND f.key = i.key) IS NULL)
         ORDER BY i.due LIMIT total FOR UPDATE SKIP LOCKED
     ) c HAVING count(*) FILTER (WHERE c.attempts = 0) = total AND sum(c.size) <= budget;
     IF NOT FOUND THEN
@@ -359,7 +365,8 @@ $leasehold$;
 --
 -- `process` identifies the client across reconnects. `prefix` rises with each call; `unanswered` is the prefix of the
 -- first call whose response the client has missed. The client `waits` if it wants a notification of new items.
--- Further rows: 'empty' if `checks_empty` and only buried items are left; 'locked' if nothing was done.
+-- Further rows: 'locked' if nothing was done; 'empty' if `checks_empty`, and every item is buried or `keeps_failing`.
+-- That row has the key and the attempts of one of the latter.
 CREATE OR REPLACE FUNCTION {schema}.exchange_items(
     of_space text, process bigint, promise_us bigint, ids text[], kinds text[], times bigint[], errors bytea[],
     holders bytea[], sizes int[], prefix text, unanswered text, budget bigint,
@@ -376,8 +383,9 @@ DECLARE
     client uuid := lpad(to_hex(process), 32, '0');
     is_served boolean := sizes = '{}';
     is_drained boolean := false;
+    at timestamptz;
     level int;
-    first_due timestamptz;
+    head record;
 BEGIN
     -- A statement of the lost connection may still be running, and this one would not see its changes.
     IF NOT pg_try_advisory_xact_lock(process) THEN
@@ -422,15 +430,24 @@ BEGIN
             RETURN NEXT;
         END LOOP;
     END IF;
-    IF is_drained AND checks_empty AND answer = 'waits' AND time_us IS NULL THEN
-        -- Buried items come last in each priority, so only its first item is read.
+    IF is_drained AND checks_empty AND answer = 'waits' THEN
+        of_key := NULL;
+        at := clock_timestamp();
         level := -32769;
         LOOP
-            SELECT i.priority, i.due INTO level, first_due FROM {schema}.item i
+            SELECT i.priority, i.due, i.key, i.attempts INTO head FROM {schema}.item i
                 WHERE i.space = of_space AND i.priority > level ORDER BY i.priority, i.due LIMIT 1;
-            EXIT WHEN NOT FOUND OR first_due < 'infinity';
+            level := head.priority;
+            EXIT WHEN level IS NULL;
+            -- Buried items come last in each priority, so none of them is read but the first.
+            CONTINUE WHEN head.due = 'infinity';
+            PERFORM FROM {schema}.item i WHERE i.space = of_space AND i.priority = level AND i.due < 'infinity'
+                AND NOT {schema}.keeps_failing(i.claim, i.due, i.attempts, i.max_attempts, at) ORDER BY i.due LIMIT 1;
+            EXIT WHEN FOUND;
+            of_key := {schema}.readable(head.key);
+            attempt := head.attempts;
         END LOOP;
-        IF first_due IS NULL AND NOT EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = of_space) THEN
+        IF level IS NULL AND NOT EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = of_space) THEN
             answer := 'empty';
             RETURN NEXT;
         END IF;

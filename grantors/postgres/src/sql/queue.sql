@@ -38,6 +38,7 @@ CREATE TABLE IF NOT EXISTS {schema}.idle (
 
 -- Items pushed with `rerun` while their key was claimed. Each replaces the row in `item` once that claim has ended.
 -- Whoever reads the queue next does that (`settle`), so a push never has to synchronize with the end of a claim.
+-- `settle` may have to skip one, so no item with a follow-up is ever claimed.
 CREATE TABLE IF NOT EXISTS {schema}.follow_up (
     space text COLLATE "C" NOT NULL,
     key text COLLATE "C" NOT NULL,
@@ -149,22 +150,65 @@ BEGIN
 END
 $leasehold$;
 
--- Adds an item to a queue. Returns false if there is one with this key that is not finished.
-CREATE OR REPLACE FUNCTION {schema}.push(
+-- Adds an item to a queue, and returns 'pushed'. Returns 'exists' if an unfinished item has this key, or 'buried' if a
+-- dead letter has.
+CREATE OR REPLACE FUNCTION {schema}.try_push(
     queue text, new_key text, new_item text,
-    delay interval DEFAULT '0', priority int DEFAULT 0, max_attempts int DEFAULT 5
-) RETURNS boolean LANGUAGE plpgsql {by_index} AS $leasehold$
+    delay interval DEFAULT '0', priority int DEFAULT 0, max_attempts int DEFAULT 20
+) RETURNS text LANGUAGE plpgsql {by_index} AS $leasehold$
+DECLARE
+    is_buried boolean;
 BEGIN
     PERFORM {schema}.check_push(queue, new_key, new_item, delay), {schema}.durable();
     INSERT INTO {schema}.item (key, space, item, priority, due, max_attempts)
-        SELECT new_key, queue, new_item, push.priority, clock_timestamp() + delay, push.max_attempts
+        SELECT new_key, queue, new_item, try_push.priority, clock_timestamp() + delay, try_push.max_attempts
             WHERE NOT EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = queue COLLATE "C" AND f.key = new_key COLLATE "C")
-        ON CONFLICT DO NOTHING;
-    IF NOT FOUND THEN
-        RETURN false;
+        ON CONFLICT ON CONSTRAINT item_pkey DO NOTHING;
+    IF FOUND THEN
+        PERFORM {schema}.wake(queue);
+        RETURN 'pushed';
     END IF;
-    PERFORM {schema}.wake(queue);
-    RETURN true;
+    IF current_setting('transaction_isolation') <> 'serializable' THEN
+        SELECT i.due = 'infinity' INTO is_buried FROM {schema}.item i
+            WHERE i.key = ANY (ARRAY[new_key COLLATE "C"]) AND i.space = queue COLLATE "C" ORDER BY i.key;
+    ELSE
+        -- That query would read the index page that other pushes write. An upsert finds the row without a predicate lock.
+        -- It is rolled back, which also unlocks the row and restores the timeout.
+        BEGIN
+            PERFORM set_config('lock_timeout', '10ms', true);
+            INSERT INTO {schema}.item AS i (key, space, item, priority, due, max_attempts)
+                VALUES (new_key, queue, '', 0, now(), 0)
+                ON CONFLICT ON CONSTRAINT item_pkey DO UPDATE SET due = i.due WHERE i.due = 'infinity'
+                RETURNING i.due = 'infinity' INTO is_buried;
+            RAISE SQLSTATE 'LH000';
+        EXCEPTION WHEN SQLSTATE 'LH000' OR lock_not_available OR deadlock_detected OR serialization_failure THEN
+            -- A row that is locked or has just changed is in use.
+        END;
+    END IF;
+    IF is_buried THEN
+        -- A follow-up is about to replace it.
+        PERFORM FROM {schema}.follow_up f WHERE f.space = queue COLLATE "C" AND f.key = new_key COLLATE "C";
+        is_buried := NOT FOUND;
+    END IF;
+    RETURN CASE WHEN is_buried THEN 'buried' ELSE 'exists' END;
+END
+$leasehold$;
+
+-- Returns whether `try_push` has added the item. A dead letter causes a warning: an error would abort the caller's
+-- transaction, and clients of revision 10 cannot read a NULL.
+CREATE OR REPLACE FUNCTION {schema}.push(
+    queue text, new_key text, new_item text,
+    delay interval DEFAULT '0', priority int DEFAULT 0, max_attempts int DEFAULT 20
+) RETURNS boolean LANGUAGE plpgsql AS $leasehold$
+DECLARE
+    answer text := {schema}.try_push(queue, new_key, new_item, delay, priority, max_attempts);
+BEGIN
+    IF answer = 'buried' THEN
+        RAISE WARNING 'queue % has a dead letter with the key %, so nothing runs for it',
+            quote_literal({schema}.readable(queue)), quote_literal({schema}.readable(new_key))
+            USING HINT = 'Call unbury, remove or rerun. try_push returns ''buried'' for such a key.';
+    END IF;
+    RETURN answer = 'pushed';
 END
 $leasehold$;
 
@@ -207,7 +251,7 @@ $leasehold$;
 -- Adds an item or replaces the one with this key. If that is claimed, it is replaced when the claim ends. Returns true.
 CREATE OR REPLACE FUNCTION {schema}.rerun(
     queue text, new_key text, new_item text,
-    delay interval DEFAULT '0', priority int DEFAULT 0, max_attempts int DEFAULT 5
+    delay interval DEFAULT '0', priority int DEFAULT 0, max_attempts int DEFAULT 20
 ) RETURNS boolean LANGUAGE plpgsql {by_index} AS $leasehold$
 DECLARE
     follow_up_place tid;
@@ -386,6 +430,12 @@ BEGIN
         OR EXISTS (SELECT FROM {schema}.lapsed_claim l WHERE l.claim BETWEEN low AND high AND l.claim <> id));
 END
 $leasehold$;
+
+-- Returns whether a batch ends without an item: it has the default limit, and waits for its seventh attempt or a later one.
+-- With the default backoff, six attempts outlast an outage of 30 s, and all twenty take hours.
+CREATE OR REPLACE FUNCTION {schema}.keeps_failing(claim uuid, due timestamptz, attempts int, max_attempts int, at timestamptz)
+RETURNS boolean LANGUAGE sql IMMUTABLE AS
+    $leasehold$ SELECT claim IS NULL AND due > at AND attempts >= 6 AND max_attempts = 20 $leasehold$;
 
 -- Applies what follows from ended claims: promotes follow-ups, and buries items that were lost in their last attempt.
 CREATE OR REPLACE FUNCTION {schema}.bury_lost(of_space text) RETURNS void LANGUAGE sql AS $leasehold$

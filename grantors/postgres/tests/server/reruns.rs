@@ -20,8 +20,8 @@ fn random_transaction(random: &mut fastrand::Rng, step: u32) -> String {
             format!("SELECT take({sender}) > 0 WHERE NOT EXISTS (SELECT FROM item WHERE {claim})")
         }
         3 => {
-            let kind =
-                random.choice(["renew", "finish", "return", "retry", "lose", "bury", "refund"]);
+            let kind = random
+                .choice(["renew", "finish", "repeat", "return", "retry", "lose", "bury", "refund"]);
             format!("SELECT report('{}', {sender})", kind.unwrap())
         }
         4 => format!("UPDATE item SET due = now() WHERE {claim} RETURNING key"),
@@ -41,7 +41,8 @@ fn random_call(random: &mut fastrand::Rng, step: u32, claim: &str) -> String {
     let attempts = random.u8(1..3);
     let job = format!("'', '{key}', 'step {step}', '{delay}', {priority}, {attempts}");
     match random.u8(..12) {
-        0..=2 => format!("push({job})"),
+        0..=1 => format!("try_push({job})"),
+        2 => format!("push({job})"),
         3..=6 => format!("rerun({job})"),
         7 => format!("remove('', '{key}')"),
         8..=9 => format!("unbury('', '{key}')"),
@@ -127,6 +128,45 @@ async fn a_replaced_payload_does_not_run_while_a_second_rerun_is_open() {
         user.run("ROLLBACK").await;
         assert_eq!(worker.get("SELECT item FROM item").await, "new", "{level}");
     }
+}
+
+#[tokio::test]
+async fn an_item_that_was_replaced_during_its_claim_does_not_run_while_its_follow_up_is_locked() {
+    let [user, worker] = Session::open("rerunning_claimed_twice").await;
+    let claimed = "SELECT string_agg(item, ' ') FROM item WHERE claim IS NOT NULL";
+    for level in ISOLATION_LEVELS {
+        for call in ["rerun('', 'k', 'third')", "remove('', 'k')", "unbury('', 'k')"] {
+            // A returned item suits the fast path, and a failed one does not.
+            for end in ["return", "retry"] {
+                user.run("TRUNCATE item, follow_up, idle; SELECT push('', 'k', 'first')").await;
+                worker
+                    .run(&format!("SELECT take({HOLDER}); SELECT rerun('', 'k', 'second')"))
+                    .await;
+                user.run(&format!("BEGIN ISOLATION LEVEL {level}; SELECT {call}")).await;
+                worker.run(&format!("SELECT report('{end}', {HOLDER})")).await;
+                worker.run(&format!("SELECT push('', 'j', 'other'); SELECT take({WAITER})")).await;
+                assert_eq!(worker.get(claimed).await, "other", "{level}, {call}, {end}");
+
+                user.run("ROLLBACK").await;
+                worker
+                    .run(&format!("DELETE FROM item WHERE key = 'j'; SELECT take({HOLDER})"))
+                    .await;
+                assert_eq!(worker.get(claimed).await, "second", "{level}, {call}, {end}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn no_replaced_item_runs_when_thousands_of_claims_end_at_once() {
+    let [session] = Session::open("rerunning_thousands").await;
+    let keys = "FROM generate_series(1, 2500) n";
+    session
+        .run(&format!("SELECT push('', n::text, 'old') {keys}; SELECT take({HOLDER}, 2500)"))
+        .await;
+    session.run(&format!("SELECT rerun('', n::text, 'new', '1 day') {keys}")).await;
+    session.run("UPDATE item SET due = now()").await;
+    assert_eq!(session.get(&format!("SELECT take({WAITER})")).await, "");
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@
 use std::collections::VecDeque;
 use std::iter::from_fn;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -19,7 +20,7 @@ use tokio_postgres::{Client, Row};
 
 use crate::claims::error::CallError;
 use crate::driver::exchange::{shielded, transact};
-use crate::driver::exit::Unconfirmed;
+use crate::driver::exit::{PendingWrite, Unconfirmed};
 use crate::driver::session::{Session, TIMED_OUT};
 use crate::planner::Planning;
 use crate::sqlstate::Class;
@@ -48,30 +49,44 @@ pub(crate) struct Statement {
     pub(crate) is_write: bool,
 }
 
+pub(crate) type Answer = Result<Vec<Row>, CallError>;
+
+/// Who gets the answer to a call. A call that is lost with its connection drops this instead.
+pub(crate) enum Caller {
+    Waiting(oneshot::Sender<Answer>),
+    /// It runs on the driver's thread.
+    Callback(Box<dyn FnOnce(Answer) + Send>),
+}
+
 pub(super) struct Call {
     pub(super) statement: Statement,
-    pub(super) caller: oneshot::Sender<Result<Vec<Row>, CallError>>,
+    pub(super) caller: Caller,
     /// The position of the last claim that ended before this call. The call must see that end.
     pub(super) after: u64,
-    /// Since when the call has waited for a connection or a lock.
+    /// Since when the call has waited for a connection or a lock, by [`Calls::stall_clock`].
     pub(super) since: Option<Instant>,
     /// Counts the call among the pending reads or writes.
     pub(super) pending: (Arc<()>, Unconfirmed),
+    /// Dropped after `caller`, which may log a loss.
+    pub(super) write: Option<PendingWrite>,
 }
 
 impl Call {
-    fn answer(self, answer: Result<Vec<Row>, CallError>) {
+    fn answer(self, answer: Answer) {
         drop(self.pending);
-        shielded(|| drop(self.caller.send(answer)));
+        shielded(|| match self.caller {
+            Caller::Waiting(caller) => drop(caller.send(answer)),
+            Caller::Callback(caller) => caller(answer),
+        });
     }
 
     /// Returns whether it is a query whose reply was dropped. A write takes place even then.
     fn is_abandoned(&self) -> bool {
-        !self.statement.is_write && self.caller.is_closed()
+        !self.statement.is_write && matches!(&self.caller, Caller::Waiting(it) if it.is_closed())
     }
 
-    fn has_waited(&mut self, patience: Duration) -> bool {
-        self.since.get_or_insert_with(Instant::now).elapsed() >= patience
+    fn has_waited(&mut self, patience: Duration, now: Instant) -> bool {
+        now - *self.since.get_or_insert(now) >= patience
     }
 
     fn transfer_time(&self) -> Duration {
@@ -90,6 +105,10 @@ pub(super) struct Calls {
     blocked: VecDeque<(Instant, Call)>,
     /// How many leave together next. The server commits one after the other, so it depends on how long each takes.
     most: usize,
+    /// How long the server has spent on calls that succeeded.
+    productive: Duration,
+    /// Counts the writes that succeeded.
+    written: Arc<AtomicUsize>,
 }
 
 impl Calls {
@@ -97,6 +116,7 @@ impl Calls {
         timing: Timing,
         incoming: UnboundedReceiver<Call>,
         flushed: watch::Receiver<u64>,
+        written: Arc<AtomicUsize>,
     ) -> Self {
         Self {
             timing,
@@ -105,7 +125,14 @@ impl Calls {
             waiting: VecDeque::new(),
             blocked: VecDeque::new(),
             most: 1,
+            productive: Duration::ZERO,
+            written,
         }
+    }
+
+    /// Converts a time to a clock that stands still while calls succeed, so that no call expires behind a backlog.
+    fn stall_clock(&self, time: Instant) -> Instant {
+        time - self.productive
     }
 
     /// Waits until a call is due. Cancelling this loses none.
@@ -141,9 +168,10 @@ impl Calls {
 
     /// Fails the calls that have waited too long for a connection. The last attempt to connect `began` then.
     fn give_up(&mut self, began: Instant) {
+        let now = self.stall_clock(Instant::now());
         for mut call in std::mem::take(&mut self.waiting) {
-            call.since.get_or_insert(began);
-            if call.has_waited(self.timing.promise()) {
+            call.since.get_or_insert(self.stall_clock(began));
+            if call.has_waited(self.timing.promise(), now) {
                 call.answer(Err(CallError::Unsent));
             } else if !call.is_abandoned() {
                 self.waiting.push_back(call);
@@ -172,6 +200,7 @@ impl Calls {
         let mut sent: FuturesOrdered<_> = sent.collect();
         let (mut first, mut usable) = (None, Ok(()));
         for limit in timeouts {
+            let awaited = Instant::now();
             let next = timeout(limit, sent.next()).await.ok().flatten();
             let (call, rows) = next.ok_or(TIMED_OUT)?;
             first.get_or_insert_with(|| began.elapsed());
@@ -187,7 +216,11 @@ impl Calls {
                     usable = Err("the server closed it");
                     call.answer(Err(CallError::Unanswered));
                 }
-                rows => call.answer(rows.map_err(CallError::Database)),
+                Err(error) => call.answer(Err(CallError::Database(error))),
+                Ok(rows) => {
+                    self.note_success(&call, awaited.elapsed());
+                    call.answer(Ok(rows));
+                }
             }
         }
         // The time of calls that have failed says nothing about the next ones.
@@ -197,8 +230,17 @@ impl Calls {
         Ok(())
     }
 
+    fn note_success(&mut self, call: &Call, time: Duration) {
+        self.productive += time;
+        // Relaxed: the count publishes nothing.
+        self.written.fetch_add(call.statement.is_write.into(), Ordering::Relaxed);
+        if let Some(write) = &call.write {
+            write.note_success();
+        }
+    }
+
     fn retry(&mut self, mut call: Call) {
-        if call.has_waited(self.timing.promise()) {
+        if call.has_waited(self.timing.promise(), self.stall_clock(Instant::now())) {
             call.answer(Err(CallError::Unsent));
         } else {
             self.blocked.push_back((Instant::now() + BUSY, call));

@@ -29,7 +29,7 @@ impl Kind {
     }
 }
 
-/// The `until_empty` loop of one worker, if it has one. It is only locked under the driver's lock.
+/// The `until_empty` loop of one worker, if it has one. No other lock is taken under its own.
 #[derive(Clone, Default)]
 pub(crate) struct WorkerLoop(Arc<Mutex<Option<Span>>>);
 
@@ -37,13 +37,24 @@ pub(crate) struct WorkerLoop(Arc<Mutex<Option<Span>>>);
 struct Span {
     /// The count of responses when its first request was dropped.
     start: u64,
+    /// When that was.
+    began: Instant,
     open_until: Instant,
 }
 
 impl WorkerLoop {
     /// Returns the start of the loop that a new request continues.
     pub(super) fn start(&self) -> Option<u64> {
-        self.lock().filter(|span| Instant::now() < span.open_until).map(|span| span.start)
+        self.open().map(|span| span.start)
+    }
+
+    /// Returns since when the loop that a new request continues has waited.
+    pub(crate) fn began(&self) -> Option<Instant> {
+        self.open().map(|span| span.began)
+    }
+
+    fn open(&self) -> Option<Span> {
+        self.lock().filter(|span| Instant::now() < span.open_until)
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Span>> {
@@ -79,8 +90,9 @@ impl Loops {
         let open_until = Instant::now() + gap;
         self.open_until[kind.index()] = Some(open_until);
         if kind.until_empty {
-            let start = start.unwrap_or(self.responses);
-            *own.lock() = Some(Span { start, open_until });
+            let mut span = own.lock();
+            let began = start.and(*span).map_or_else(Instant::now, |span| span.began);
+            *span = Some(Span { start: start.unwrap_or(self.responses), began, open_until });
         }
     }
 

@@ -177,7 +177,7 @@ impl Updates {
                 self.drops.insert(key.into(), (count, Instant::now()));
                 return;
             }
-            Outcome::Finished => self.metrics.finished += 1,
+            Outcome::Finished | Outcome::Repeated(_) => self.metrics.finished += 1,
             Outcome::Failed(..) | Outcome::Lost(..) if !is_buried => self.metrics.retries += 1,
             _ => self.metrics.dead_letters += 1,
         }

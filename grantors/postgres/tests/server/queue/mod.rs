@@ -1,14 +1,18 @@
 //! The job queue as its users see it.
 
 mod backlog;
+mod batches;
 mod blocked;
 mod crashes;
+mod dead_letters;
 mod delivery;
+mod dropped;
 mod in_process;
 mod loops;
 mod outages;
 mod payloads;
 mod postgres;
+mod repeats;
 mod reports;
 mod serializable;
 mod single;

@@ -120,7 +120,7 @@ async fn batches_and_listings_that_need_several_transfers_are_whole() {
 #[tokio::test]
 async fn an_item_that_does_not_decode_is_buried_with_the_reason() {
     let texts = server().connect(LONG).name_space("typed").claims().await.unwrap();
-    let pairs = texts.json::<(String, u8)>();
+    let pairs = texts.json::<(String, u8)>().defer_undecodable(Duration::ZERO);
     texts.push("bad", r#"["ann", 300]"#).await.unwrap();
     pairs.push("good", ("a\0b".into(), 7)).await.unwrap();
     let job = pairs.worker("ann", LONG).next().timeout(Duration::ZERO).await.unwrap();
@@ -166,7 +166,7 @@ async fn old_workers_leave_a_new_variant_to_new_ones() {
         new.push_with(key.to_string(), item, PushOptions::new().max_attempts(1)).await.unwrap();
     }
     let (finished, mut finishes) = tokio::sync::mpsc::unbounded_channel();
-    let old = old.defer_undecodable(LONG).runner("old", LONG).concurrency(8).until_empty();
+    let old = old.runner("old", LONG).concurrency(8).until_empty();
     let old = old.spawn_threads(move |_| finished.send(())).unwrap();
     finishes.recv().await.unwrap();
     let new = new.runner("new", LONG).until_empty().spawn_threads(|_| Ok::<(), String>(()));

@@ -24,6 +24,9 @@ const CALLS: &[Calls] = &[
     Calls::Sql("guard({job}), finish({job})"),
     Calls::Sql("guard({lease}), finish({job})"),
     Calls::Sql("guard({lease}), push('', 'new {n}', '')"),
+    Calls::Sql(
+        "push('', 'ready {n}', ''), try_push('', 'buried {n}', ''), push('', 'new {n}', '')",
+    ),
     Calls::Sql("rerun('', 'new {n}', '')"),
     Calls::Sql("rerun('', 'ready {n}', ''), rerun('', 'claimed {n}', '')"),
     Calls::Sql("finish({job}), rerun('', 'claimed {n}', '')"),

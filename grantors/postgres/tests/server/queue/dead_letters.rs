@@ -1,0 +1,48 @@
+//! A push says when a dead letter has its key.
+
+use leasehold_postgres::claims::{PushError, PushOptions};
+
+use crate::session::{HOLDER, ISOLATION_LEVELS, Session};
+use crate::support::{LONG, server};
+
+#[tokio::test]
+async fn a_push_of_a_buried_key_has_an_error_of_its_own_and_keeps_its_transaction() {
+    let jobs = server().connect(LONG).name_space("buried key").claims().await.unwrap();
+    jobs.push("k", "").await.unwrap();
+    let job = jobs.worker("ann", LONG).next().await.unwrap();
+    assert!(matches!(jobs.push("k", "").await, Err(PushError::Exists)));
+    job.bury("no use").await.unwrap();
+    let error = jobs.push("k", "").await.unwrap_err();
+    assert!(matches!(error, PushError::Buried) && error.to_string().contains("`unbury`"));
+
+    let mut client = server().client().await;
+    let transaction = client.transaction().await.unwrap();
+    let push = async |options| jobs.push_in(&transaction, "k", "", options).await;
+    assert!(matches!(push(PushOptions::new()).await, Err(PushError::Buried)));
+    push(PushOptions::new().rerun()).await.unwrap();
+    assert!(matches!(push(PushOptions::new()).await, Err(PushError::Exists)));
+}
+
+#[tokio::test]
+async fn sql_callers_can_tell_a_dead_letter_at_every_isolation_level() {
+    let [session] = Session::open("pushing_buried").await;
+    session.run(&format!("SELECT push('', 'buried', 'old'), take({HOLDER})")).await;
+    session.run(&format!("SELECT report('bury', {HOLDER}), push('', 'ready', 'old')")).await;
+    let rows = "SELECT string_agg(i::text, '' ORDER BY key) FROM item i WHERE key <> 'new'";
+    let before = session.get(rows).await;
+    for level in ISOLATION_LEVELS {
+        session.run(&format!("BEGIN ISOLATION LEVEL {level}")).await;
+        let answers =
+            "SELECT try_push('', key, '') FROM unnest('{new, ready, buried}'::text[]) key";
+        assert_eq!(session.column(answers).await, ["pushed", "exists", "buried"], "{level}");
+        assert_eq!(session.get("SELECT push('', 'buried', '')").await, "f", "{level}");
+        assert_eq!(session.get(rows).await, before, "{level}");
+        assert_eq!(session.get("SHOW lock_timeout").await, "1min", "{level}");
+
+        session.run("INSERT INTO follow_up VALUES ('', 'buried', '', 0, now(), 1)").await;
+        assert_eq!(session.get("SELECT try_push('', 'buried', '')").await, "exists", "{level}");
+        session.run("ROLLBACK").await;
+    }
+    let log = std::fs::read_to_string(server().folder().join("log")).unwrap();
+    assert!(log.contains("WARNING:  queue '' has a dead letter with the key 'buried'"));
+}
