@@ -70,6 +70,17 @@
 //!   terms.
 //! - With `shared` or `exclusive`, `if_free` can fail while another reader is passing the gate.
 //!
+//! # Pins
+//!
+//! A [takeover](Ask::takes_over) does not wait for the promise, so a holder that is cut off finds its lease valid for a
+//! while. Tokens fence its writes, but nothing fences its reads. So a holder *pins* a grant before it serves a [read
+//! lease](crate::reads) under it. A grantor opts in with [`Grantor::pins`]. Clients ask no other grantor for a takeover, so
+//! there [`reacquire`](crate::Holder::reacquire) waits as `acquire` does.
+//!
+//! 13. **A pinned grant is never taken over.** Store [`Ask::pins`] atomically with the grant, and [`Renew::pins`] before
+//!     responding. The pin ends with the grant. A takeover that queues revokes a pinned grant with no grace period, and
+//!     waits at the front of the queue. One that does not queue is rejected, and changes nothing.
+//!
 //! # Time
 //!
 //! A grantor responds with a duration, not a deadline, because the clocks of two machines differ. The holder counts
@@ -83,7 +94,7 @@
 //!
 //! # Storage
 //!
-//! For each resource, store the grant's id, holder name, token, expiry and revocation flag in one atomically updated
+//! For each resource, store the grant's id, holder name, token, expiry, pin and revocation flag in one atomically updated
 //! record. Namespace the keys if applications share the service.
 //!
 //! - **Use the server's clock** for expiry, never a client's.
@@ -205,6 +216,13 @@ pub trait Grantor<K>: Send + Sync + 'static {
     ///
     /// A grantor that wraps another one should forward this.
     fn pools(&self) -> bool {
+        false
+    }
+
+    /// Returns whether the grantor supports [pins](self#pins), which takeovers need. Default: `false`.
+    ///
+    /// A grantor that wraps another one should forward this.
+    fn pins(&self) -> bool {
         false
     }
 

@@ -71,11 +71,12 @@ pub struct Ask<K> {
     pub(crate) holder: Arc<str>,
     pub(crate) queues: bool,
     pub(crate) takes_over: bool,
+    pub(crate) pins: bool,
     pub(crate) value: Option<Payload>,
     pub(crate) pool: Option<Pool>,
 }
 
-request!(Ask, holder, queues, takes_over, value, pool);
+request!(Ask, holder, queues, takes_over, pins, value, pool);
 
 impl<K> Ask<K> {
     /// Returns the id of the request, and of the grant that it gets.
@@ -97,11 +98,17 @@ impl<K> Ask<K> {
     }
 
     /// Returns whether the request takes the resource over from a holder with the same name, even if others wait. The
-    /// former holder learns of it with its next [renewal](Renew::taken). A grant that is being revoked is not taken
-    /// over.
+    /// former holder learns of it with its next [renewal](Renew::taken). A grant that is [pinned](super#pins) or
+    /// being revoked is not taken over.
     #[must_use]
     pub fn takes_over(&self) -> bool {
         self.takes_over
+    }
+
+    /// Returns whether the grant is [pinned](super#pins) from its start. A [pool's](Self::pool) never is.
+    #[must_use]
+    pub fn pins(&self) -> bool {
+        self.pins
     }
 
     /// Returns the value to store atomically with the grant, unless the grant already has a higher version.
@@ -183,10 +190,11 @@ impl<K: Send + Sync> Wake for NoticeWaker<K> {
 pub struct Renew<K> {
     pub(crate) message: Message<K>,
     pub(crate) token: Token,
+    pub(crate) pins: bool,
     pub(crate) value: Option<Payload>,
 }
 
-request!(Renew, token, value);
+request!(Renew, token, pins, value);
 
 impl<K> Renew<K> {
     /// Returns the id of the grant.
@@ -199,6 +207,16 @@ impl<K> Renew<K> {
     #[must_use]
     pub fn token(&self) -> Token {
         self.token
+    }
+
+    /// Returns whether to [pin](super#pins) the grant before responding with [`kept`](Self::kept). `false` leaves a pin in
+    /// place.
+    ///
+    /// If the id's grant has another [token](Self::token), respond with [`taken`](Self::taken) instead: a late copy of the
+    /// [`Ask`] was granted after a takeover, so another holder had the resource in between.
+    #[must_use]
+    pub fn pins(&self) -> bool {
+        self.pins
     }
 
     /// Returns a new value for the grant. Unless the grant has a higher version, store it before responding with

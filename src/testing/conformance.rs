@@ -61,6 +61,9 @@ pub enum Rule {
     GrantsPools,
     /// A pool's gate and slots are ordinary resources, and a release of the gate's key ends a slot with its id.
     SharesPools,
+    /// A takeover of a pinned grant revokes it, and waits for its promise at the front of the queue. The pin ends with the
+    /// grant.
+    KeepsPins,
 }
 
 impl Rule {
@@ -91,6 +94,9 @@ impl Rule {
 
     /// The additional rules for a grantor with [pools](Grantor::pools).
     pub const POOLS: &[Self] = &[Self::GrantsPools, Self::SharesPools];
+
+    /// The additional rule for a grantor with [pins](Grantor::pins).
+    pub const PINS: &[Self] = &[Self::KeepsPins];
 }
 
 /// A violation of a rule.
@@ -180,8 +186,9 @@ impl<G: Grantor<String>> Conformance<G> {
         let grantor = (self.connect)(timing);
         let listing = if grantor.lists() { Rule::LISTING } else { &[] };
         let pools = if grantor.pools() { Rule::POOLS } else { &[] };
+        let pins = if grantor.pins() { Rule::PINS } else { &[] };
         drop(grantor);
-        let rules = [&Rule::ALL, Rule::DRAINING, listing, pools].concat();
+        let rules = [&Rule::ALL, Rule::DRAINING, listing, pools, pins].concat();
         let found = rules.into_iter().map(|rule| (rule, checks::check(rule, &bench)));
         found.filter_map(|(rule, found)| Some(Broken { rule, found: found.err()? })).collect()
     }

@@ -389,6 +389,10 @@ impl<K: Send + Sync + 'static> Grantor<K> for Faults<K> {
         self.network.grantor.pools()
     }
 
+    fn pins(&self) -> bool {
+        self.network.grantor.pins()
+    }
+
     fn key_text(&self, key: &K) -> Option<String> {
         self.network.grantor.key_text(key)
     }

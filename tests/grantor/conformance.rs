@@ -81,7 +81,7 @@ fn answers_that_take_a_moment_are_as_good_as_others() {
 
 #[test]
 fn each_broken_store_fails_by_the_rule_that_it_breaks() {
-    for rule in [&Rule::ALL, Rule::LISTING, Rule::DRAINING, Rule::POOLS].concat() {
+    for rule in [&Rule::ALL, Rule::LISTING, Rule::DRAINING, Rule::POOLS, Rule::PINS].concat() {
         let clock = ManualClock::new();
         let broken = test(Store::breaking(rule, clock.clone()), clock, Connection::extended);
         assert!(broken.iter().any(|it| it.rule == rule), "{rule:?} was broken: {broken:#?}");

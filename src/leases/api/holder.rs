@@ -180,11 +180,16 @@ impl<K: Key> Holder<K> {
     ///
     /// Concurrent workers must have different names, or they keep taking the lease from each other.
     ///
-    /// With [remote leases](crate::Leases::on), this does not wait for the former holder to find out. If that process is
-    /// alive but cut off, its checks succeed and its [read leases](crate::reads) keep serving for up to
-    /// [`Timing::keeps`](crate::grantor::Timing::keeps). Fencing tokens still protect writes. Use `acquire` if stale
-    /// reads are not acceptable. If the network delays or repeats the request, it can also take the key from a later lease
-    /// of the same name, even after it was cancelled.
+    /// With [remote leases](crate::Leases::on):
+    ///
+    /// - This does not wait for the former holder to find out. If that process is alive but cut off, its checks succeed for
+    ///   up to [`Timing::keeps`](crate::grantor::Timing::keeps). Fencing tokens still protect writes.
+    /// - A [pinned](crate::docs::reads#pinned-leases) lease, which may serve reads, is revoked instead. The request waits
+    ///   for its end at the front of the queue, and cancelling it does not undo the revocation. With
+    ///   [`if_free`](Acquire::if_free), the request fails and revokes nothing.
+    /// - If the network delays or repeats the request, it can also take the key from a later lease of the same name, even
+    ///   after it was cancelled.
+    /// - On a grantor without [`pins`](crate::grantor::Grantor::pins), this is the same as `acquire`.
     ///
     /// # Example
     ///

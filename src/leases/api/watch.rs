@@ -1,7 +1,7 @@
 //! A view of a lease for threads and tasks other than its work: it can check the lease, and not renew it.
 
 use core::mem::offset_of;
-use core::task::Waker;
+use core::task::{Poll, Waker};
 use core::time::Duration;
 use core::{fmt, ptr};
 
@@ -172,6 +172,16 @@ impl<K: Key> Watch<K> {
         // If it is over already, the reply is ready at once.
         let _ = tenure.revoke(grace);
         Reply::new(key_free(tenure))
+    }
+
+    /// See [`Keeper::pin`](crate::leases::state::grant::Keeper::pin).
+    pub(crate) fn pin(&self) {
+        self.tenure.holder.keeper().pin(self.tenure.lease());
+    }
+
+    /// See [`Keeper::poll_pinned`](crate::leases::state::grant::Keeper::poll_pinned).
+    pub(crate) fn poll_pinned(&self, waker: &Waker) -> Poll<()> {
+        self.tenure.holder.keeper().poll_pinned(self.tenure.lease(), waker)
     }
 
     /// Returns the name of the holder that has the resource at present, by this lease or by a later one.

@@ -15,6 +15,8 @@ use crate::sync::Mutex;
 /// What a connection knows about one of its [scopes](super::scope).
 pub(super) struct ScopeLink {
     pub(super) id: ScopeId,
+    /// Its requests [pin](crate::grantor#pins) their grants.
+    pub(super) pins: bool,
     /// Read and written under the lock of the connection's state.
     pub(super) is_closed: Mutex<bool>,
 }

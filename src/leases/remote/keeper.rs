@@ -1,9 +1,11 @@
 //! Checks, renews and releases remote leases of every kind. None of this waits for the grantor.
 
+use core::task::{Poll, Waker};
 use core::time::Duration;
 
 use super::call::RemoteCall;
 use super::driver::Remote;
+use super::publication::Publication;
 use super::state::{RemoteState, Topic};
 use crate::key::Key;
 use crate::leases::common::error::Cause;
@@ -67,6 +69,16 @@ impl<K: Key> Keeper for Remote<K> {
     fn set_term(&self, lease: &Grant, term: u64, _: u64) -> bool {
         let &RemoteGrant { id, token, .. } = lease.remote();
         self.update(|state, ctx| state.set_term(id, token, term, ctx))
+    }
+
+    fn pin(&self, lease: &Grant) {
+        let &RemoteGrant { id, token, .. } = lease.remote();
+        self.update(|state, ctx| state.publish(id, token, Publication::pin, ctx));
+    }
+
+    fn poll_pinned(&self, lease: &Grant, waker: &Waker) -> Poll<()> {
+        let &RemoteGrant { id, token, .. } = lease.remote();
+        self.poll_stored(id, token, waker, &Publication::is_pinned)
     }
 
     /// Asks the grantor to revoke the lease. Its holder learns of it by the grantor's notice.

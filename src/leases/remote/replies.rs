@@ -7,6 +7,7 @@ use core::time::Duration;
 
 use super::call::RemoteCall;
 use super::driver::Remote;
+use super::publication::Publication;
 use super::state::{Found, Topic};
 use crate::grantor::message::ScopeId;
 use crate::grantor::{Listed, Payload, RequestId};
@@ -65,7 +66,7 @@ impl<K: Key> Remote<K> {
 
     /// Sends a new value for a lease, and repeats it until it is acknowledged or the lease ends.
     pub(super) fn publish(&self, id: HolderId, token: Token, value: Payload) {
-        self.update(|state, ctx| state.publish(id, token, value, ctx));
+        self.update(|state, ctx| state.publish(id, token, |it| it.set(value), ctx));
     }
 
     /// Waits until the current value of a lease is acknowledged. Never ready if the lease ends first.
@@ -74,18 +75,27 @@ impl<K: Key> Remote<K> {
         let version =
             self.state.lock().granted(id, token).map_or(u64::MAX, |it| it.value.version());
         Reply::new(poll_fn(move |cx| {
-            // Declared first, so that it is dropped after the lock is released.
-            let waker = cx.waker().clone();
-            let mut state = remote.state.lock();
-            let Some(tenure) = state.granted(id, token) else { return Poll::Pending };
-            if tenure.value.stored >= version {
-                return Poll::Ready(());
-            }
-            if !tenure.value.wakers.iter().any(|known| known.will_wake(&waker)) {
-                tenure.value.wakers.push(waker);
-            }
-            Poll::Pending
+            remote.poll_stored(id, token, cx.waker(), &|it| it.stored >= version)
         }))
+    }
+
+    /// Returns whether the grantor has stored something of a lease. If not, its next acknowledgement wakes the waker.
+    pub(super) fn poll_stored(
+        &self,
+        id: HolderId,
+        token: Token,
+        waker: &Waker,
+        is_stored: &dyn Fn(&Publication) -> bool,
+    ) -> Poll<()> {
+        // Declared first, so that it is dropped after the lock is released.
+        let mut waker = Some(waker.clone());
+        let mut state = self.state.lock();
+        let Some(tenure) = state.granted(id, token) else { return Poll::Pending };
+        if is_stored(&tenure.value) {
+            return Poll::Ready(());
+        }
+        tenure.value.register(&mut waker);
+        Poll::Pending
     }
 
     /// Sends a question to the grantor, and returns a future for the answer.

@@ -1,5 +1,6 @@
 //! Sends a request for a lease to the grantor, and collects the grant. All of this runs on the requester's thread.
 
+use core::any::Any;
 use core::task::Waker;
 
 use super::connection::ScopeLink;
@@ -49,7 +50,7 @@ impl<K: Key> Remote<K> {
         if let Some(scope) = scope {
             call.id = scope.id.mark(call.id);
         }
-        let tenure = RemoteTenure {
+        let mut tenure = RemoteTenure {
             call,
             is_scoped: scope.is_some(),
             value: Publication::new(options.value.cloned()),
@@ -60,7 +61,8 @@ impl<K: Key> Remote<K> {
             role,
             pool,
             queues: options.queues,
-            takes_over: options.takes_over,
+            // A grantor without pins would take over a lease that serves reads.
+            takes_over: options.takes_over && self.grantor.pins(),
             stage: Stage::Asked,
             waker: None,
             notice: notice(Arc::downgrade(&holder.leases), id),
@@ -79,6 +81,12 @@ impl<K: Key> Remote<K> {
             // Under the lock, as `close` rejects only the requests that it finds in the state.
             if self.time.is_closed() || scope.is_some_and(|scope| *scope.is_closed.lock()) {
                 return Some(tenure);
+            }
+            // A grant that is pinned from its start serves reads without another round trip.
+            let text = (&*tenure.call.key as &dyn Any).downcast_ref::<String>();
+            let has_read_lease = text.is_some_and(|key| state.read_leases.contains_key(key));
+            if role == Role::Plain && (has_read_lease || scope.is_some_and(|scope| scope.pins)) {
+                tenure.value.pin();
             }
             state.ask(id, tenure, ctx);
             None

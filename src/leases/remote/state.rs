@@ -20,10 +20,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::call::{RemoteCall, SendContext};
 use super::due_queue::DueQueue;
 use super::metrics::Metrics;
+use super::publication::Publication;
 use super::tenure::{RemoteTenure, Stage};
 use crate::clock::TickRate;
 use crate::grantor::message::{Answer, Message, ScopeId};
-use crate::grantor::{Find, List, Listed, Payload, Release, Request, RequestId, Revoke};
+use crate::grantor::{Find, List, Listed, Release, Request, RequestId, Revoke};
 use crate::id::{HolderId, Token};
 use crate::leases::common::error::{AcquireError, Cause};
 use crate::leases::state::remote_grant::RemoteGrant;
@@ -116,6 +117,8 @@ pub(super) struct RemoteState<K> {
     by_key: BTreeSet<(u64, Option<HolderId>)>,
     releases: BTreeMap<RequestId, PendingRelease<K>>,
     questions: BTreeMap<RequestId, Question<K>>,
+    /// How many read leases are open for each stored key. Requests for these keys pin their grants.
+    pub(super) read_leases: BTreeMap<String, usize>,
     due_queue: DueQueue<DueItem>,
     rate: TickRate,
     pub(super) metrics: Metrics,
@@ -138,6 +141,7 @@ impl<K> RemoteState<K> {
             by_key: BTreeSet::new(),
             releases: BTreeMap::new(),
             questions: BTreeMap::new(),
+            read_leases: BTreeMap::new(),
             due_queue: DueQueue::new(),
             rate,
             metrics: Metrics::new(rate),
@@ -312,16 +316,16 @@ impl<K> RemoteState<K> {
         self.tenures.get_mut(&id).filter(|tenure| tenure.token() == Some(token))
     }
 
-    /// Replaces the value of a grant, and sends it unless an earlier one is in flight.
+    /// Replaces the value of a grant or pins it, and sends that if it is due.
     pub(super) fn publish(
         &mut self,
         id: HolderId,
         token: Token,
-        value: Payload,
+        change: impl FnOnce(&mut Publication),
         ctx: &SendContext<K>,
     ) {
         let Some(tenure) = self.granted(id, token) else { return };
-        tenure.value.set(value);
+        change(&mut tenure.value);
         let request = tenure.flush(ctx);
         self.effects.requests.extend(request);
         self.schedule(id, ctx);

@@ -109,7 +109,7 @@ impl<K> RemoteTenure<K> {
     pub(super) fn needs_renewals(&self, now: u64) -> bool {
         let limits = self.limits;
         let is_promised = limits.is_revoked && limits.deadline(self.margin) == limits.work_until;
-        !self.is_over(now) && (!is_promised || self.value.pending.is_some())
+        !self.is_over(now) && (!is_promised || self.value.is_pending())
     }
 
     /// Returns whether the metrics count it as it is. The steps through a [gate](super::gate) count as one request.
@@ -117,7 +117,7 @@ impl<K> RemoteTenure<K> {
         self.role == Role::Plain || self.pool.is_some()
     }
 
-    /// Returns a renewal that carries a new value, if one should be sent now.
+    /// Returns a renewal that carries a new value or the pin, if one should be sent now.
     pub(super) fn flush(&mut self, ctx: &SendContext<K>) -> Option<Request<K>> {
         let token = self.token().filter(|_| self.value.is_due() && !self.is_over(ctx.now))?;
         Some(self.renew(token, ctx))
@@ -157,13 +157,15 @@ impl<K> RemoteTenure<K> {
         let message = self.call.next_message(ctx, ticks);
         let value = self.value.attach(message.number);
         let Self { queues, takes_over, pool, .. } = *self;
-        Ask { message, holder: self.holder.clone(), queues, takes_over, value, pool }.into()
+        let pins = self.value.attach_pin(message.number);
+        Ask { message, holder: self.holder.clone(), queues, takes_over, pins, value, pool }.into()
     }
 
     /// Returns the next message that renews the grant.
     pub(super) fn renew(&mut self, token: Token, ctx: &SendContext<K>) -> Request<K> {
         let message = self.call.next_message(ctx, ctx.timing.attempt);
-        Renew { value: self.value.attach(message.number), message, token }.into()
+        let pins = self.value.attach_pin(message.number);
+        Renew { value: self.value.attach(message.number), message, token, pins }.into()
     }
 
     /// Records the grantor's rejection, and returns the waker of the request.

@@ -3,6 +3,7 @@
 //! A holder checks its leases *ahead* of time: a lease has expired for its holder some ticks before its deadline. What
 //! the holder began in time may last for that long before the next holder is granted the key.
 
+use core::task::{Poll, Waker};
 use core::time::Duration;
 
 use super::loss_alarm::AlarmNumber;
@@ -229,6 +230,14 @@ pub(crate) trait Keeper: Send + Sync {
 
     /// Makes the next request that queues tell the lease's tenure, even if others are queued. Most keepers always do that.
     fn listen(&self, _lease: &Grant) {}
+
+    /// Asks the grantor to [pin](crate::grantor#pins) a remote lease.
+    fn pin(&self, _lease: &Grant) {}
+
+    /// Returns whether no successor can start while the lease is valid. If one can, the pin's arrival wakes the waker.
+    fn poll_pinned(&self, _lease: &Grant, _waker: &Waker) -> Poll<()> {
+        Poll::Ready(())
+    }
 
     /// Stops renewals, and moves the deadline to `grace` from now. A second call can only shorten the lease. Returns
     /// `false` if the lease has ended, or is remote: then the grantor notifies its holder later.

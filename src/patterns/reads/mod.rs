@@ -30,7 +30,9 @@ mod owner;
 
 use core::error::Error;
 use core::fmt;
+use core::future::poll_fn;
 use core::ops::Deref;
+use core::task::Waker;
 use core::time::Duration;
 
 use crossbeam_utils::CachePadded;
@@ -40,7 +42,7 @@ use self::owner::RemoteOwner;
 use crate::grantor::OpenError;
 use crate::id::Token;
 use crate::key::Key;
-use crate::leases::{Connection, Lease, Leases, Lost, Reply, Unreachable, Watch};
+use crate::leases::{Cause, Connection, Lease, Leases, Lost, Reply, Unreachable, Watch};
 use crate::sync::Lock;
 use crate::sync::lanes::Lanes;
 use crate::sync::std_arc::Arc;
@@ -126,9 +128,9 @@ impl<T, K: Key> ReadLease<T, K> {
     ///
     /// A read that begins after this returns gets the new value.
     ///
-    /// If another process takes a remote lease over with [`reacquire`](crate::Holder::reacquire), reads here succeed
-    /// until this process finds out: if it is cut off, for up to [`Timing::keeps`](crate::grantor::Timing::keeps). A
-    /// successor that uses `acquire` never overlaps with them.
+    /// A remote lease must be [pinned](crate::docs::reads#pinned-leases) first. Those of leaders and shards are, and so
+    /// is one that was requested after [`on`](ReadLease::on). For any other, this sends the pin without blocking, and reads
+    /// are redirected until it is stored. [`refresh`](Self::refresh) waits for that.
     ///
     /// # Errors
     ///
@@ -163,6 +165,7 @@ impl<T, K: Key> ReadLease<T, K> {
         let round = Readers::begin(&self.shared.readers, token);
         let id = round.id;
         let served = Arc::new(Served { value, watch: lease.watch(), round });
+        served.watch.pin();
         let mut latest = self.shared.latest.lock();
         if let Some((newest, _)) = latest.last.filter(|last| *last >= id) {
             drop(latest);
@@ -357,16 +360,26 @@ impl<T, K: Key> ReadLease<T, K> {
     }
 
     /// Fetches the current state from the grantor. Once the reply is ready, redirects reflect
-    /// every grant and release before this call. In process, it is ready at once.
+    /// every grant and release before this call, and a value that was [served](Self::serve) before it can be read while its
+    /// lease is valid. In process, it is ready at once.
     ///
     /// # Errors
     ///
     /// [`Unreachable`]: the grantor did not respond.
     pub fn refresh(&self) -> Reply<Result<(), Unreachable>> {
-        match &self.shared.remote {
-            Some((_, owner)) => owner.poller.refresh(),
-            None => Reply::new(async { Ok(()) }),
-        }
+        let owner = self.shared.remote.as_ref().map(|(_, owner)| owner.poller.refresh());
+        let watch = self.shared.latest.lock().watch.clone();
+        Reply::new(async {
+            if let Some(owner) = owner {
+                owner.await?;
+            }
+            let Some(watch) = watch.filter(|it| it.check().is_ok()) else { return Ok(()) };
+            let pinned = poll_fn(|cx| watch.poll_pinned(cx.waker()));
+            match watch.ended().unless_over(pinned).await {
+                Err(lost) if lost.cause == Cause::Unreachable => Err(Unreachable),
+                _ => Ok(()),
+            }
+        })
     }
 
     /// Returns the error that names the present holder.
@@ -383,7 +396,8 @@ impl<T: Send + Sync + 'static> ReadLease<T> {
     /// Creates a read lease for `key` whose [`Redirect`] also names holders in other processes. The reply is ready when
     /// the current holder is known. This works with every grantor.
     ///
-    /// Acquire `key` from the same `leases` as usual. The value stays in the holder's process: see [across
+    /// Acquire `key` from the same `leases` as usual. While the read lease exists, that
+    /// [pins](crate::docs::reads#pinned-leases) the lease. The value stays in the holder's process: see [across
     /// processes](crate::docs::reads#across-processes).
     ///
     /// # Errors
@@ -438,7 +452,12 @@ impl<T, K: Key> Shared<T, K> {
     #[cold]
     fn enter_first(&self, stripe: &Stripe<T, K>) -> Option<Inside<T, K>> {
         let latest = self.latest.lock();
-        let inside = Arc::new(CachePadded::new(latest.served.clone()?));
+        let served = latest.served.as_ref()?;
+        // Until the lease is pinned, a successor can take it over unnoticed. It stays pinned, so later reads need not ask.
+        if served.watch.poll_pinned(Waker::noop()).is_pending() {
+            return None;
+        }
+        let inside = Arc::new(CachePadded::new(served.clone()));
         // Under both locks, so that a value that is no longer served does not come back. The stripe is empty, or
         // another of its threads has just put the same value there.
         let former = stripe.lock().replace(inside.clone());

@@ -10,6 +10,8 @@ use crate::sync::std_arc::{Arc, Weak};
 pub(super) struct RemoteOwner {
     connection: Connection,
     pub(super) poller: Arc<Poller>,
+    /// Keeps the grants of the key pinned.
+    _pinned: Box<dyn Send + Sync>,
     /// The grant that was last seen, and the tick from which that is too old.
     seen: Lock<Option<(Listed, u64)>>,
 }
@@ -18,6 +20,7 @@ impl RemoteOwner {
     pub(super) fn new(connection: Connection, key: String) -> Arc<Self> {
         Arc::new_cyclic(|own: &Weak<Self>| Self {
             connection: connection.clone(),
+            _pinned: connection.pin_grants(key.clone()),
             poller: Poller::new(connection, Query::Key(key), own.clone()),
             seen: Lock::new(None),
         })

@@ -32,6 +32,7 @@ pub(super) fn check<G: Grantor<String>>(rule: Rule, bench: &Bench<'_, G>) -> Che
         Rule::DrainsByItsPromise => drains_by_its_promise(bench),
         Rule::GrantsPools => grants_permits(bench).and_then(|()| grants_readers_and_writers(bench)),
         Rule::SharesPools => shares_pools(bench),
+        Rule::KeepsPins => pins_by_request(bench).and_then(|()| pins_by_renewal(bench)),
     }
 }
 
@@ -296,6 +297,70 @@ fn takes_over<G: Grantor<String>>(bench: &Bench<'_, G>) -> Checked {
     )?;
     let learned = bench.answer(&one.renew(&former, token))?;
     ensure(learned == Answer::Taken, || format!("the former holder was answered {learned:?}"))
+}
+
+fn pins_by_request<G: Grantor<String>>(bench: &Bench<'_, G>) -> Checked {
+    let (one, key) = (bench.process(), bench.key());
+    let pinned = one.ask_as("node 1", &key, |ask| ask.pins = true);
+    let token = bench.token(&pinned)?;
+    ensure_pinned(bench, &one, &key, &pinned, token)
+}
+
+fn pins_by_renewal<G: Grantor<String>>(bench: &Bench<'_, G>) -> Checked {
+    let (one, key) = (bench.process(), bench.key());
+    let former = one.ask("node 1", &key);
+    let former_token = bench.token(&former)?;
+    let pinned = one.take_over("node 1", &key);
+    let token = bench.token(&pinned)?;
+    let answer = bench.answer(&one.pin(&pinned, former_token))?;
+    ensure(answer == Answer::Taken, || {
+        format!("a pin with the token of an earlier grant was answered {answer:?}: respond `taken`")
+    })?;
+    let answer = bench.answer(&one.pin(&pinned, token))?;
+    ensure(matches!(answer, Answer::Kept(_)), || format!("a pin was answered {answer:?}"))?;
+    ensure_pinned(bench, &one, &key, &pinned, token)
+}
+
+/// Checks how a pinned grant of "node 1" passes to a holder of the same name.
+fn ensure_pinned<G: Grantor<String>>(
+    bench: &Bench<'_, G>,
+    one: &Process<G>,
+    key: &str,
+    pinned: &Sent<'_, G>,
+    token: Token,
+) -> Checked {
+    let (two, three) = (bench.process(), bench.process());
+    let waiting = three.ask("node 2", key);
+    let answer = bench.answer(&two.take_over("node 1", key))?;
+    ensure(matches!(answer, Answer::Held(_)), || {
+        format!(
+            "a takeover of a pinned grant was answered {answer:?}: respond `held` if it does not queue"
+        )
+    })?;
+    let renewal = one.renew(pinned, token);
+    let answer = bench.answer(&renewal)?;
+    ensure(matches!(answer, Answer::Kept(_)), || {
+        format!("after a rejected takeover, a renewal was answered {answer:?}")
+    })?;
+
+    let next = two.ask_as("node 1", key, |ask| {
+        ask.queues = true;
+        ask.takes_over = true;
+    });
+    bench.pass(bench.timing.promise() / 2);
+    let answer = bench.answer(&one.renew(pinned, token))?;
+    ensure(!matches!(answer, Answer::Kept(_)), || {
+        "a pinned grant was renewed while a takeover waited: revoke it".to_owned()
+    })?;
+    bench.pass(bench.timing.promise() * 3 / 4);
+    ensure_waits(&waiting, "until the takeover of a pinned grant has had its turn")?;
+    bench.token(&next)?;
+    ensure_late(&next, (renewal.at.get(), one.timing.keeps()), "a takeover of a pinned grant")?;
+
+    let answer = bench.answer(&one.take_over("node 1", key))?;
+    ensure(matches!(answer, Answer::Granted { .. }), || {
+        format!("a takeover of the next grant was answered {answer:?}: a pin ends with its grant")
+    })
 }
 
 fn finds_holders<G: Grantor<String>>(bench: &Bench<'_, G>) -> Checked {

@@ -169,29 +169,38 @@ impl<G: Grantor<String>> Process<G> {
 
     /// Asks for a resource, to wait for it.
     pub(super) fn ask(&self, holder: &str, key: &str) -> Sent<'_, G> {
-        self.ask_as((RequestId::mint(), key), holder, true, false)
+        self.ask_as(holder, key, |ask| ask.queues = true)
     }
 
     pub(super) fn ask_if_free(&self, holder: &str, key: &str) -> Sent<'_, G> {
-        self.ask_as((RequestId::mint(), key), holder, false, false)
+        self.ask_as(holder, key, |_| {})
     }
 
     /// Asks to take over a resource.
     pub(super) fn take_over(&self, holder: &str, key: &str) -> Sent<'_, G> {
-        self.ask_as((RequestId::mint(), key), holder, false, true)
+        self.ask_as(holder, key, |ask| ask.takes_over = true)
     }
 
-    fn ask_as(
+    /// Sends a request that does not queue and has no options, apart from those that `set` changes.
+    pub(super) fn ask_as(
         &self,
-        about: (RequestId, &str),
         holder: &str,
-        queues: bool,
-        takes_over: bool,
+        key: &str,
+        set: impl Fn(&mut Ask<String>) + 'static,
     ) -> Sent<'_, G> {
         let name: Arc<str> = holder.into();
-        self.send(about, format!("the request of {holder}"), move |message| {
-            Ask { message, holder: name.clone(), queues, takes_over, value: None, pool: None }
-                .into()
+        self.send((RequestId::mint(), key), format!("the request of {holder}"), move |message| {
+            let mut ask = Ask {
+                message,
+                holder: name.clone(),
+                queues: false,
+                takes_over: false,
+                pins: false,
+                value: None,
+                pool: None,
+            };
+            set(&mut ask);
+            ask.into()
         })
     }
 
@@ -199,23 +208,30 @@ impl<G: Grantor<String>> Process<G> {
     pub(super) fn ask_pool(&self, gate: &str, pool: Pool, queues: bool) -> Sent<'_, G> {
         self.send((RequestId::mint(), gate), format!("a request for {pool:?}"), move |message| {
             let (holder, pool) = ("ann".into(), Some(pool));
-            Ask { message, holder, queues, takes_over: false, value: None, pool }.into()
+            Ask { message, holder, queues, takes_over: false, pins: false, value: None, pool }
+                .into()
         })
     }
 
     pub(super) fn renew(&self, grant: &Sent<'_, G>, token: Token) -> Sent<'_, G> {
         let what = format!("a renewal after {}", grant.what);
         self.send((grant.id, &grant.key), what, move |message| {
-            Renew { message, token, value: None }.into()
+            Renew { message, token, pins: false, value: None }.into()
+        })
+    }
+
+    pub(super) fn pin(&self, grant: &Sent<'_, G>, token: Token) -> Sent<'_, G> {
+        self.send((grant.id, &grant.key), "a renewal that pins".into(), move |message| {
+            Renew { message, token, pins: true, value: None }.into()
         })
     }
 
     /// Asks for a resource with the first version of a value, and waits if it is held.
     pub(super) fn ask_with(&self, holder: &str, key: &str, value: &[u8]) -> Sent<'_, G> {
-        let (name, value) = (Arc::<str>::from(holder), Payload::new(1, value));
-        self.send((RequestId::mint(), key), format!("the request of {holder}"), move |message| {
-            let (holder, value) = (name.clone(), Some(value.clone()));
-            Ask { message, holder, queues: true, takes_over: false, value, pool: None }.into()
+        let value = Payload::new(1, value);
+        self.ask_as(holder, key, move |ask| {
+            ask.queues = true;
+            ask.value = Some(value.clone());
         })
     }
 
@@ -226,7 +242,7 @@ impl<G: Grantor<String>> Process<G> {
         value: Payload,
     ) -> Sent<'_, G> {
         self.send((grant.id, &grant.key), "a renewal with a value".into(), move |message| {
-            Renew { message, token, value: Some(value.clone()) }.into()
+            Renew { message, token, pins: false, value: Some(value.clone()) }.into()
         })
     }
 

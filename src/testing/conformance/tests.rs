@@ -59,6 +59,10 @@ impl Grantor<String> for Dropping {
         true
     }
 
+    fn pins(&self) -> bool {
+        true
+    }
+
     fn pools(&self) -> bool {
         true
     }
@@ -90,7 +94,7 @@ fn a_grantor_may_drop_waiters_that_are_not_retried() {
 
 #[test]
 fn dropping_them_hides_no_broken_rule() {
-    for rule in [&Rule::ALL, Rule::LISTING, Rule::DRAINING, Rule::POOLS].concat() {
+    for rule in [&Rule::ALL, Rule::LISTING, Rule::DRAINING, Rule::POOLS, Rule::PINS].concat() {
         assert!(broken_rules(Some(rule)).contains(&rule), "{rule:?} was not detected");
     }
 }

@@ -114,6 +114,7 @@ struct Grant<K> {
     value: Option<Payload>,
     holder: String,
     token: Token,
+    is_pinned: bool,
     notice: Waker,
     /// When it was granted or renewed last. In ticks, as are all times here.
     since: u64,
@@ -212,6 +213,7 @@ impl<K: Key> Look<'_, K> {
             value: None,
             holder: ask.holder().to_owned(),
             token,
+            is_pinned: ask.pins(),
             // Before the answer: the holder may run, and lose the lease, while it is given.
             notice: ask.notice(),
             since: self.now,
@@ -277,20 +279,27 @@ impl<K: Key> Look<'_, K> {
                 (false, false) => self.answers.push(Box::new(move || ask.held(None))),
             };
         };
+        let takes_over = ask.takes_over()
+            && grant.holder == ask.holder()
+            && grant.grace.is_none()
+            && !self.breaks(Rule::TakesOver);
+        let is_pinned = grant.is_pinned && !self.breaks(Rule::KeepsPins);
         if grant.id == ask.id() && !self.breaks(Rule::FindsItsOwnGrant) {
             self.repeat(grant, ask, None, timing);
         } else if row.queue.iter().any(|it| it.ask.id() == ask.id()) {
             self.enqueue(row, ask, timing);
-        } else if ask.takes_over()
-            && grant.holder == ask.holder()
-            && grant.grace.is_none()
-            && !self.breaks(Rule::TakesOver)
-        {
+        } else if takes_over && !is_pinned {
             let (former, notice) = ((grant.id, grant.until), grant.notice.clone());
             row.taken.extend([former]);
             self.answers.push(Box::new(move || notice.wake()));
             self.end(row);
             self.grant(row, ask, timing);
+        } else if takes_over && ask.queues() {
+            // The holder may serve reads until its promise ends. So revoke the grant, and wait at the front of the queue.
+            grant.grace = Some(Duration::ZERO);
+            self.answers.push(answer(Waker::wake)(grant.notice.clone()));
+            self.enqueue(row, ask, timing);
+            row.queue.rotate_right(1);
         } else if ask.queues() {
             self.enqueue(row, ask, timing);
         } else {
@@ -314,6 +323,10 @@ impl<K: Key> Look<'_, K> {
             });
             return;
         };
+        if renew.pins() && grant.token != renew.token() {
+            return self.answers.push(answer(Renew::taken)(renew));
+        }
+        grant.is_pinned |= renew.pins();
         self.store_value(grant, renew.value());
         let grace = grant.grace.filter(|_| self.store.flaw != Some(Rule::Revokes));
         let Some(grace) = grace else {
@@ -597,6 +610,10 @@ impl<K: Key> Grantor<K> for Connection<K> {
 
     fn lists(&self) -> bool {
         TypeId::of::<K>() == TypeId::of::<String>()
+    }
+
+    fn pins(&self) -> bool {
+        true
     }
 
     fn pools(&self) -> bool {

@@ -4,7 +4,7 @@ use std::future::pending;
 
 use leasehold::reads::ReadLease;
 use leasehold::testing::faults::Trouble;
-use leasehold::{Cause, Leases};
+use leasehold::{AcquireError, Cause, Leases, Unreachable};
 
 use super::*;
 use crate::support::ends::sweep_all;
@@ -53,6 +53,157 @@ fn a_disconnected_holder_stops_serving_before_its_namesake_acquires() {
     one.faults().set(Trouble::blocked());
     let next = cluster.wait(two.leases().holder("ann", LONG).acquire("price"), PROMISE);
     assert!(next.unwrap().is_ok() && price.enter().is_err());
+}
+
+/// Cuts a serving holder off, and checks that it has stopped by the time that its namesake has reacquired the key.
+fn assert_no_overlap<K: leasehold::Key>(
+    cluster: &Cluster,
+    [one, two]: &[Process; 2],
+    price: &ReadLease<u64, K>,
+    stored_key: &str,
+) {
+    assert!(price.enter().is_ok());
+    one.faults().set(Trouble::blocked());
+    let next = cluster.wait(two.leases().holder("ann", LONG).reacquire(stored_key), PROMISE);
+    assert!(next.expect("it waits for one promise at most").is_ok());
+    assert!(price.enter().is_err(), "the former holder of {stored_key} still serves");
+}
+
+#[test]
+fn a_disconnected_holder_stops_serving_before_its_namesake_reacquires() {
+    let (cluster, processes) = cluster(0);
+    let lease = now(processes[0].leases().holder("ann", LONG).acquire("price")).unwrap();
+    let price = ReadLease::new();
+    price.serve(&lease, 3).unwrap();
+    assert_no_overlap(&cluster, &processes, &price, "price");
+}
+
+#[test]
+fn a_permit_that_serves_reads_is_not_taken_over_by_its_stored_key() {
+    let (cluster, processes) = cluster(0);
+    let permit = now(processes[0].leases().holder("ann", LONG).permit("price", 1)).unwrap();
+    let price = ReadLease::new();
+    price.serve(permit.as_lease(), 3).unwrap();
+    assert_no_overlap(&cluster, &processes, &price, &permit.as_lease().stored_key().unwrap());
+}
+
+#[test]
+fn an_opened_read_lease_a_leader_and_a_shard_serve_without_another_round_trip() {
+    let (cluster, processes) = cluster(0);
+    let price = price(&processes[0]);
+    let lease = now(processes[0].leases().holder("ann", LONG).acquire("price")).unwrap();
+    processes[0].faults().set(Trouble::blocked());
+    price.serve(&lease, 3).unwrap();
+    assert_no_overlap(&cluster, &processes, &price, "price");
+
+    let (cluster, processes) = super::cluster(0);
+    let leader = now(election(&processes[0]).candidate("ann", LONG).campaign(1)).unwrap();
+    processes[0].faults().set(Trouble::blocked());
+    let price = ReadLease::new();
+    price.serve(&leader, 3).unwrap();
+    assert_no_overlap(&cluster, &processes, &price, &leader.stored_key().unwrap());
+
+    let (cluster, processes) = super::cluster(0);
+    let mut member = shards(&processes[0], 1).member("ann", LONG);
+    let shard = cluster.wait(member.recv_async(), PROMISE).unwrap().unwrap();
+    processes[0].faults().set(Trouble::blocked());
+    let price = ReadLease::new();
+    price.serve(&shard, 3).unwrap();
+    assert_no_overlap(&cluster, &processes, &price, &shard.stored_key().unwrap());
+}
+
+#[test]
+fn reads_are_redirected_until_the_pin_is_stored() {
+    let (cluster, [one]) = cluster(0);
+    let lease = now(one.leases().holder("ann", LONG).acquire("price")).unwrap();
+    let price = ReadLease::new();
+    one.faults().set(Trouble::blocked());
+    price.serve(&lease, 3_u64).unwrap();
+    assert_eq!(price.enter().unwrap_err().to.as_deref(), Some("ann"));
+    let mut refreshed = Task::waiting(price.refresh());
+    one.faults().set(Trouble::none());
+    cluster.pass(KEEPS / 2);
+    assert_eq!(refreshed.run(), Some(Ok(())));
+    assert!(price.enter().is_ok());
+}
+
+#[test]
+fn a_holder_that_was_cut_off_before_its_pin_never_serves() {
+    let (cluster, [one, two]) = cluster(0);
+    let lease = now(one.leases().holder("ann", LONG).acquire("price")).unwrap();
+    let price = ReadLease::new();
+    one.faults().set(Trouble::blocked());
+    price.serve(&lease, 3_u64).unwrap();
+    let _next = now(two.leases().holder("ann", LONG).reacquire("price")).unwrap();
+    assert!(lease.check().is_ok() && price.enter().is_err());
+    assert_eq!(cluster.wait(price.refresh(), PROMISE), Some(Err(Unreachable)));
+}
+
+#[test]
+fn the_response_to_an_earlier_renewal_does_not_confirm_a_pin() {
+    let (cluster, set_filter) = filtered();
+    let one = cluster.process();
+    let lease = now(one.leases().holder("ann", LONG).acquire("price")).unwrap();
+    let (kept, renewals) = std::sync::mpsc::channel();
+    set_filter(Box::new(move |request| match request {
+        Request::Renew(renew) => kept.send(renew).err().map(|unsent| unsent.0.into()),
+        request => Some(request),
+    }));
+    cluster.pass(KEEPS / 2);
+    let price = ReadLease::new();
+    price.serve(&lease, 3_u64).unwrap();
+    for pins in [false, true] {
+        let renew = renewals.try_recv().unwrap();
+        assert_eq!(renew.pins(), pins);
+        renew.kept(KEEPS);
+        assert_eq!(price.enter().is_ok(), pins);
+    }
+}
+
+#[test]
+fn a_takeover_revokes_a_serving_lease_and_goes_before_the_waiters() {
+    let (cluster, [one, two]) = cluster(0);
+    let lease = now(one.leases().holder("ann", LONG).acquire("price")).unwrap();
+    let price = ReadLease::new();
+    price.serve(&lease, 3_u64).unwrap();
+    let ann = two.leases().holder("ann", LONG);
+    assert!(matches!(now(ann.reacquire("price").if_free()), Err(AcquireError::Held { .. })));
+    assert!(price.enter().is_ok());
+
+    let mut waiter = Task::waiting(two.leases().holder("bob", LONG).acquire("price"));
+    let mut takeover = Task::waiting(ann.reacquire("price"));
+    assert_eq!(lease.check().unwrap_err().cause, Cause::Revoked);
+    drop(lease);
+    cluster.run();
+    let _next = takeover.run().expect("it need not wait for the promise").unwrap();
+    assert!(waiter.poll().is_none());
+}
+
+#[test]
+fn a_lease_that_serves_no_reads_is_taken_over_at_once() {
+    let (_cluster, [one, two]) = cluster(0);
+    drop(price(&one));
+    let _other = now(ReadLease::<u64>::on(one.leases(), "cost")).unwrap();
+    let _lease = now(one.leases().holder("ann", LONG).acquire("price")).unwrap();
+    assert!(now(two.leases().holder("ann", LONG).reacquire("price")).is_ok());
+
+    let [here, there] = [&one, &two].map(|it| it.leases().scope::<u64>("orders").unwrap());
+    let _order = now(here.holder("ann", LONG).acquire(1)).unwrap();
+    assert!(now(there.holder("ann", LONG).reacquire(1)).is_ok());
+}
+
+#[test]
+fn a_grantor_without_pins_is_not_asked_for_a_takeover() {
+    let (cluster, set_filter) = filtered();
+    set_filter(Box::new(|request| {
+        assert!(!matches!(&request, Request::Ask(ask) if ask.takes_over()));
+        Some(request)
+    }));
+    let processes = [(); 2].map(|()| cluster.process());
+    let lease = now(processes[0].leases().holder("ann", LONG).acquire("price")).unwrap();
+    let price = ReadLease::new();
+    price.serve(&lease, 3).unwrap();
+    assert_no_overlap(&cluster, &processes, &price, "price");
 }
 
 #[test]

@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 
 use fastrand::Rng;
-use leasehold::AcquireError;
+use leasehold::reads::{ReadLease, Source};
 use leasehold::registry::Registration;
 use leasehold::testing::faults::Trouble;
+use leasehold::{AcquireError, Holder, Leases};
 
 use super::*;
 use crate::support::schedules::{Draw, for_seeds, full};
@@ -140,6 +141,116 @@ impl Node for Contender {
 #[test]
 fn one_owner_at_a_time_and_watchers_never_go_back() {
     for_seeds(if full() { 10_000 } else { 100 }, simulate::<Contender>);
+}
+
+/// Serves reads under one key, whose holders all have the same name.
+struct Cache {
+    leases: Leases,
+    holder: Holder,
+    price: ReadLease<u64>,
+    request: Option<Task<'static, Result<Lease, AcquireError>>>,
+    /// For how many more steps that request waits, if it is a takeover. Namesakes that keep reacquiring revoke each other's
+    /// grants, as their nodes collect them only once per step.
+    patience: Option<u32>,
+    lease: Option<Lease>,
+    /// For how many steps it has had that lease.
+    age: u32,
+    /// The token of its latest grant.
+    newest: Option<Token>,
+}
+
+impl Cache {
+    fn send(&mut self, request: leasehold::Acquire, patience: Option<u32>) {
+        self.patience = patience;
+        let result = self.request.insert(Task::new(request)).poll();
+        self.collect(result);
+    }
+
+    fn collect(&mut self, result: Option<Result<Lease, AcquireError>>) {
+        let Some(result) = result else { return };
+        self.request = None;
+        if let Ok(lease) = result {
+            self.newest = self.newest.max(Some(lease.token()));
+            self.lease = Some(lease);
+            self.age = 0;
+        }
+    }
+
+    fn serve(&self) {
+        if let Some(lease) = &self.lease {
+            let _ = self.price.serve(lease, 3);
+        }
+    }
+}
+
+impl Node for Cache {
+    fn start(process: &Process, seed: u64) -> Self {
+        let leases = process.leases().clone();
+        let price = match seed % 4 {
+            0 => now(ReadLease::on(&leases, "price")).unwrap(),
+            _ => ReadLease::new(),
+        };
+        let holder = leases.holder("node", PROMISE);
+        Self {
+            leases,
+            holder,
+            price,
+            request: None,
+            patience: None,
+            lease: None,
+            age: 0,
+            newest: None,
+        }
+    }
+
+    fn act(&mut self, random: &mut Rng) {
+        match random.u8(..12) {
+            0 | 1 => self.send(self.holder.reacquire("price"), Some(30)),
+            2 | 3 => self.send(self.holder.reacquire("price").if_free(), None),
+            4 => drop(self.leases.revoke("price", STEP * random.u32(..4))),
+            5 => self.lease = None,
+            6 => {
+                self.holder.end();
+                self.holder = self.leases.holder("node", PROMISE);
+            }
+            _ => self.serve(),
+        }
+    }
+
+    fn step(&mut self) {
+        self.lease.take_if(|lease| lease.renew().is_err() && lease.check().is_err());
+        self.patience = self.patience.map(|steps| steps.saturating_sub(1));
+        if self.patience == Some(0) {
+            self.request = None;
+        }
+        if let Some(request) = &mut self.request {
+            let result = request.run();
+            self.collect(result);
+        } else if self.lease.is_none() {
+            self.send(self.holder.acquire("price"), None);
+        }
+        // It serves late, so that some takeovers find the lease unpinned.
+        self.age += 1;
+        if self.age == 8 {
+            self.serve();
+        }
+    }
+
+    fn assert_safe(nodes: &[Self]) {
+        let newest = nodes.iter().filter_map(|node| node.newest).max();
+        for answer in nodes.iter().filter_map(|node| node.price.read(|_| ()).ok()) {
+            assert_eq!(Some(answer.source), newest.map(Source::Lease), "a stale read");
+        }
+    }
+
+    fn assert_settled(nodes: &[Self]) {
+        assert_eq!(nodes.iter().filter(|node| node.price.enter().is_ok()).count(), 1);
+    }
+}
+
+#[test]
+fn no_read_is_served_once_a_successor_has_the_lease() {
+    for_seeds(if full() { 10_000 } else { 200 }, simulate::<Cache>);
 }
 
 /// A shard member that is sometimes restarted, by mistake with another count.

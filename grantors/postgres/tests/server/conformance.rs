@@ -85,6 +85,10 @@ impl Grantor<String> for Stepped {
         self.lister.0.lists()
     }
 
+    fn pins(&self) -> bool {
+        self.lister.0.pins()
+    }
+
     fn pools(&self) -> bool {
         self.lister.0.pools()
     }

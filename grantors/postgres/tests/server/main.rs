@@ -26,6 +26,7 @@ mod overload;
 mod parity;
 mod patterns;
 mod permits;
+mod pins;
 mod pooler;
 mod processes;
 mod proxy;
