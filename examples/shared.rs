@@ -5,10 +5,11 @@
 use std::error::Error;
 use std::time::Duration;
 
-use leasehold::{Fenced, Leases};
+use leasehold::{Fenced, RwLeases};
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let (leases, price) = (Leases::new(), Fenced::new(10));
+    let leases = RwLeases::new();
+    let price = Fenced::new(10);
     let [shop, admin] = ["shop", "admin"].map(|name| leases.holder(name, Duration::from_secs(60)));
 
     let hung = leases.holder("report", Duration::from_millis(200)).shared("price").wait()?;

@@ -210,7 +210,7 @@ impl<T> Fenced<T> {
         read(&self.inner.lock().value)
     }
 
-    /// Calls `read` with the value on behalf of a [shared lease](crate::Holder::shared). From then on, earlier writers are
+    /// Calls `read` with the value on behalf of a [shared lease](crate::RwHolder::shared). From then on, earlier writers are
     /// rejected, so all successful reads under one lease see the same value. Readers never reject each other.
     ///
     /// # Errors
@@ -269,7 +269,7 @@ impl<T: fmt::Debug> fmt::Debug for Fenced<T> {
     }
 }
 
-/// The fencing token of a [shared lease](crate::Holder::shared). It can [read](Fenced::read_shared), but not write.
+/// The fencing token of a [shared lease](crate::RwHolder::shared). It can [read](Fenced::read_shared), but not write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct SharedToken(pub(crate) Token);

@@ -232,10 +232,11 @@ fn a_holder_per_request_needs_no_allocation() {
 #[test]
 fn uncontended_permits_and_shared_leases_need_no_allocation() {
     let ann = support::World::new().holder("ann");
+    let bob = support::World::new().holder("bob").as_rw();
     let allocations = allocations_in(1_000, || {
         ann.permit(1, 1_000).wait().unwrap().renew().unwrap();
-        ann.shared(1).wait().unwrap().renew().unwrap();
-        ann.exclusive(1).wait().unwrap().renew().unwrap();
+        bob.shared(1).wait().unwrap().renew().unwrap();
+        bob.exclusive(1).wait().unwrap().renew().unwrap();
     });
     assert_eq!(allocations, 0);
 }
@@ -436,10 +437,10 @@ fn a_few_free_keys_allocate_only_their_list_and_that_of_their_leases() {
     assert_eq!(allocations_in(100, || drop(me.acquire_array([2, 1]).wait().unwrap())), 200);
     for keys in [1, 2, 8] {
         let allocations = allocations_in(100, || {
-            for all in [me.acquire_all(0..keys), me.exclusive_all(0..keys)] {
+            for all in [me.acquire_all(0..keys), me.as_rw().exclusive_all(0..keys)] {
                 assert!(all.timeout(TERM).wait().is_ok());
             }
-            for mut all in [me.acquire_all(0..keys), me.exclusive_all(0..keys)] {
+            for mut all in [me.acquire_all(0..keys), me.as_rw().exclusive_all(0..keys)] {
                 assert!(matches!(Pin::new(&mut all).poll(&mut cx), Poll::Ready(Ok(_))));
             }
         });

@@ -49,10 +49,10 @@ const LOADS: &[(&str, Load)] = &[
         Box::new((it.me.acquire(key).wait().unwrap(), reports))
     }),
     ("permits", |it, key| Box::new(it.me.permit(key, 2).wait().unwrap())),
-    ("readers of a key", |it, _| Box::new(it.me.shared(0).wait().unwrap())),
+    ("readers of a key", |it, _| Box::new(it.me.as_rw().shared(0).wait().unwrap())),
     ("writers of a key", |it, number| match number {
-        0 => Box::new(it.other().exclusive(0).wait().unwrap()),
-        _ => Box::new(queued(it.other().exclusive(0))),
+        0 => Box::new(it.other().as_rw().exclusive(0).wait().unwrap()),
+        _ => Box::new(queued(it.other().as_rw().exclusive(0))),
     }),
 ];
 
@@ -70,8 +70,8 @@ const SINGLE: &[(&str, Operation)] = &[
     ("queue and cancel", |it| drop(queued(it.me.acquire(HELD).timeout(TERM)))),
     ("max_waiters", |it| {
         drop(queued(it.me.acquire(HELD).max_waiters(1 << 20)));
-        let _reader = it.me.shared(0).if_free().wait();
-        drop(queued(it.me.exclusive(0).max_waiters(1 << 20)));
+        let _reader = it.me.as_rw().shared(0).if_free().wait();
+        drop(queued(it.me.as_rw().exclusive(0).max_waiters(1 << 20)));
     }),
     ("hand over", |it| {
         let lease = it.other().acquire(FREE).wait().unwrap();
@@ -81,7 +81,7 @@ const SINGLE: &[(&str, Operation)] = &[
     }),
     ("reacquire", |it| it.held = it.me.reacquire(HELD).wait().unwrap()),
     ("acquire_all", |it| drop(it.me.acquire_all([FREE, FREE - 2]).wait().unwrap())),
-    ("exclusive_all", |it| drop(it.me.exclusive_all([FREE, FREE - 2]).wait().unwrap())),
+    ("exclusive_all", |it| drop(it.me.as_rw().exclusive_all([FREE, FREE - 2]).wait().unwrap())),
     ("run, renew_until and release", |it| {
         let mut lease = it.me.acquire(FREE).wait().unwrap();
         drop(queued(Box::pin(lease.run(async |lease| lease.renew_until(pending::<()>()).await))));
@@ -94,8 +94,8 @@ const SINGLE: &[(&str, Operation)] = &[
     }),
     ("permit", |it| drop(it.me.permit(0, 2).wait().unwrap())),
     ("shared and exclusive", |it| {
-        let _reader = it.me.shared(FREE).wait().unwrap();
-        drop((it.me.shared(0).if_free().wait(), queued(it.me.exclusive(FREE))));
+        let _reader = it.me.as_rw().shared(FREE).wait().unwrap();
+        drop((it.me.as_rw().shared(0).if_free().wait(), queued(it.me.as_rw().exclusive(FREE))));
     }),
     ("owner", |it| drop(it.leases.owner(HELD).wait().unwrap().unwrap())),
     ("owners and revoke_owners", |it| {
@@ -113,8 +113,8 @@ const REPORTS: &[(&str, Operation)] = &[
     ("stats", |it| drop(it.leases.stats().to_text(Format::Prometheus))),
     ("holdings", |it| drop(it.leases.holdings())),
     ("owners of a key", |it| drop(it.leases.owners(0).wait())),
+    ("readers of a key", |it| drop(it.leases.as_rw().owners(0).wait())),
     ("deadlocks", |it| drop(it.leases.deadlocks())),
-    ("all_deadlocks", |it| drop(it.leases.all_deadlocks())),
     ("ends", |it| drop(it.leases.ends())),
     ("record", |it| drop(it.leases.record(100))),
 ];
@@ -125,6 +125,7 @@ const FINAL: &[(&str, Operation)] = &[
     ("expire", |it| (it.pass)(TERM * 4)),
     ("end", |it| it.me.end()),
     ("revoke_owners", |it| drop(it.leases.revoke_owners(0, TERM))),
+    ("revoke readers", |it| drop(it.leases.as_rw().revoke(0, TERM))),
     ("revoke_all", |it| drop(it.leases.revoke_all(TERM))),
     ("close", |it| drop(it.leases.close())),
 ];

@@ -9,7 +9,7 @@ use bench_support::leases::{Keys, TERM, key};
 use dashmap::DashMap;
 use foldhash::fast::RandomState;
 use key_mutex::tokio::KeyRwLock;
-use leasehold::Leases;
+use leasehold::{Leases, RwLeases};
 use tokio::sync::Semaphore;
 
 use crate::cells::pair;
@@ -43,6 +43,7 @@ pub(crate) fn permits(report: &Report, pace: Pace) {
         let peer = request(|key| semaphore(key).acquire_owned(), Result::is_ok);
         pair(report, pace, &format!("permits_{taken}_of_{limit}/semaphore"), ours, peer);
     }
+    let me = RwLeases::<u64>::default().holder("worker", TERM);
     let locks = KeyRwLock::<u64, ()>::new();
     let ours = request(|key| me.shared(key), Result::is_ok);
     let peer = request(|key| locks.read(key), |_guard| true);

@@ -1,4 +1,5 @@
-//! What most users see: `Leases` grant, a `Holder` requests, and its work keeps a `Lease`.
+//! What most users see: `Leases` grant, a `Holder` requests, and its work keeps a `Lease`. `rw_leases` wraps
+//! them for readers and writers.
 //!
 //! The folders are layers, top first. `tests/tidy` checks that imports and method calls run downwards. The terms are
 //! defined in `docs/internals/index.md`.
@@ -20,6 +21,7 @@ mod index;
 pub mod permits;
 mod remote;
 mod report;
+mod rw_leases;
 mod state;
 mod table;
 mod unwind;
@@ -44,7 +46,9 @@ pub use common::end_event::End;
 pub use common::ends::Ends;
 pub use common::error::{AcquireError, Cause, Lost, RevokeError, Unreachable};
 pub use common::reply::Reply;
+pub use permits::request::RwHolder;
 pub use report::deadlock::Deadlock;
 pub use report::holdings::Holding;
+pub use rw_leases::RwLeases;
 #[cfg(leasehold_loom)]
 pub use state::directory::modelled::DirectoryModel;

@@ -5,7 +5,7 @@
 //! - `queue`: the metrics of a job queue; `attempts`: its events
 //! - `pool`: the metrics of a thread pool
 //! - `recording`: who held what and when, as a picture
-//! - `cycles`: deadlocks
+//! - `wait_graph`, `cycles`: deadlocks
 //! - `pauses`: how long the process did not run, for choosing a term
 
 pub(crate) mod attempts;
@@ -21,3 +21,4 @@ pub(crate) mod reporter;
 pub(crate) mod stats;
 pub(crate) mod text;
 mod unwind;
+pub(crate) mod wait_graph;

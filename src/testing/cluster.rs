@@ -12,7 +12,7 @@ use crate::clock::ManualClock;
 use crate::grantor::{Grantor, Timing};
 use crate::key::Key;
 use crate::key::hasher::DefaultHashBuilder;
-use crate::leases::Leases;
+use crate::leases::{Leases, RwLeases};
 use crate::sync::Mutex;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::table::lease_table::LeaseTable;
@@ -51,8 +51,9 @@ pub struct Cluster<K: Key = String> {
     random: Mutex<Random>,
 }
 
-/// A process of a [`Cluster`].
-pub struct Process<K: Key = String> {
+/// A process of a [`Cluster`]. It has one connection, which serves its [`Leases`] or its [`RwLeases`].
+pub struct Process<K: Key = String, L = Leases<K>> {
+    leases: L,
     node: Arc<Node<K>>,
 }
 
@@ -65,7 +66,6 @@ fn table<K: Key>(clock: &ManualClock) -> Table<K> {
 }
 
 struct Node<K: Key> {
-    leases: Leases<K>,
     table: Table<K>,
     faults: Faults<K>,
     is_paused: Mutex<bool>,
@@ -106,9 +106,16 @@ impl<K: Key> Cluster<K> {
         let seed = self.random.lock().below(u64::MAX);
         let faults = (self.connect)(self.timing, seed);
         let leases = Leases::with_table(faults.clone(), table.clone());
-        let node = Arc::new(Node { leases, table, faults, is_paused: Mutex::new(false) });
+        let node = Arc::new(Node { table, faults, is_paused: Mutex::new(false) });
         self.processes.lock().push(Arc::downgrade(&node));
-        Process { node }
+        Process { leases, node }
+    }
+
+    /// Adds a process of readers and writers.
+    #[must_use]
+    pub fn rw_process(&self) -> Process<K, RwLeases<K>> {
+        let Process { leases, node } = self.process();
+        Process { leases: RwLeases::wrap(leases), node }
     }
 
     /// Returns the clock. Advancing it directly runs no process, which simulates a suspended machine.
@@ -190,11 +197,11 @@ impl<K: Key> Node<K> {
     }
 }
 
-impl<K: Key> Process<K> {
+impl<K: Key, L> Process<K, L> {
     /// Returns the leases of the process.
     #[must_use]
-    pub fn leases(&self) -> &Leases<K> {
-        &self.node.leases
+    pub fn leases(&self) -> &L {
+        &self.leases
     }
 
     /// Returns the network between the process and the grantor.
@@ -241,7 +248,7 @@ impl<K: Key> fmt::Debug for Cluster<K> {
     }
 }
 
-impl<K: Key> fmt::Debug for Process<K> {
+impl<K: Key, L> fmt::Debug for Process<K, L> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Process").field("faults", self.faults()).finish_non_exhaustive()
     }

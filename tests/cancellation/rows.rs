@@ -16,7 +16,7 @@ use leasehold::reads::ReadLease;
 use leasehold::registry::{Event, FoundOrRegistered, Registry};
 use leasehold::shards::Shards;
 use leasehold::{
-    Cause, Flights, Holder, KeyedLock, KeyedRwLock, Lease, Leases, LockedMap, Sessions,
+    Cause, Flights, Holder, KeyedLock, KeyedRwLock, Lease, Leases, LockedMap, RwHolder, Sessions,
 };
 use tokio::sync::Mutex;
 
@@ -114,7 +114,7 @@ fn assert_whole_term(remaining: Duration) {
 /// Returns a scene in which the owner holds what `take` returns, and `request` returns the time left of its lease.
 fn behind<G: 'static>(
     site: &mut Site,
-    take: fn(&Holder) -> G,
+    take: impl FnOnce(&Holder) -> G,
     request: impl AsyncFn(Holder) -> Duration + 'static,
 ) -> Scene {
     let leases = site.leases();
@@ -136,7 +136,16 @@ fn take_key(owner: &Holder) -> Lease {
     owner.acquire("key").wait().unwrap()
 }
 
-fn take_exclusive(owner: &Holder) -> Lease {
+/// Like [`behind`], for readers and writers.
+fn behind_rw<G: 'static>(
+    site: &mut Site,
+    take: fn(&RwHolder) -> G,
+    request: impl AsyncFn(RwHolder) -> Duration + 'static,
+) -> Scene {
+    behind(site, |owner| take(&owner.as_rw()), async move |me| request(me.as_rw()).await)
+}
+
+fn take_exclusive(owner: &RwHolder) -> Lease {
     owner.exclusive("key").wait().unwrap()
 }
 
@@ -161,7 +170,7 @@ fn acquire_array(site: &mut Site) -> Scene {
 }
 
 fn exclusive_all(site: &mut Site) -> Scene {
-    behind(site, take_exclusive, async |me| {
+    behind_rw(site, take_exclusive, async |me| {
         shortest(&me.exclusive_all(["free", "key"]).await.unwrap())
     })
 }
@@ -172,12 +181,12 @@ fn permit(site: &mut Site) -> Scene {
 }
 
 fn shared(site: &mut Site) -> Scene {
-    behind(site, take_exclusive, async |me| me.shared("key").await.unwrap().remaining())
+    behind_rw(site, take_exclusive, async |me| me.shared("key").await.unwrap().remaining())
 }
 
 fn exclusive(site: &mut Site) -> Scene {
-    let take = |owner: &Holder| owner.shared("key").wait().unwrap();
-    behind(site, take, async |me| me.exclusive("key").await.unwrap().remaining())
+    let take = |owner: &RwHolder| owner.shared("key").wait().unwrap();
+    behind_rw(site, take, async |me| me.exclusive("key").await.unwrap().remaining())
 }
 
 /// Returns a scene in which each waiter has a lease of its own, under which it requests the owner's key.

@@ -5,7 +5,7 @@ use std::thread;
 
 use leasehold::claims::{Claims, PushOptions};
 use leasehold::pool::{Pool, PoolError};
-use leasehold::{AcquireError, Cause, Flights, KeyedLock, Lease, LeasedMap, Leases};
+use leasehold::{AcquireError, Cause, Flights, KeyedLock, Lease, LeasedMap, Leases, RwLeases};
 use tokio::runtime::Handle;
 use tokio::time::{Duration, Instant, advance, sleep, timeout};
 
@@ -35,6 +35,14 @@ async fn a_hung_holder_is_told_and_replaced() {
     let (_, next) = tokio::join!(takes(TERM * 9 / 8, hung.ended()), takes(TERM * 5 / 4, next));
     assert!(next.unwrap().token() > hung.token());
     assert_eq!(hung.renew().unwrap_err().cause, Cause::Expired);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_writer_replaces_a_hung_reader() {
+    let leases = RwLeases::<u64>::on_tokio();
+    let hung = leases.holder("ann", TERM).shared(1).await.unwrap();
+    let _writer = takes(TERM * 5 / 4, leases.holder("bob", TERM).exclusive(1)).await.unwrap();
+    assert_eq!(hung.check().unwrap_err().cause, Cause::Expired);
 }
 
 #[tokio::test(start_paused = true)]

@@ -62,7 +62,7 @@ pub(super) const ROWS: &[Row] = &[
     Row::new("AcquireAll", 320, several),
     Row::new("Ends, Recording", 320, observed),
     Row::new("Permit", 320, permits),
-    Row::new("SharedLease", 320, shared_leases),
+    Row::new("RwLeases", 320, rw_leases),
     Row::new("KeyedLock", 320, keyed_lock),
     Row::new("KeyedRwLock", 320, keyed_rw_lock),
     Row::new("LockedMap", 320, locked_map),
@@ -274,15 +274,15 @@ fn permits(clock: &ManualClock) -> Subject {
     .sweeps(sweep)
 }
 
-fn shared_leases(clock: &ManualClock) -> Subject {
+fn rw_leases(clock: &ManualClock) -> Subject {
     Of::new(
-        on_fast_path(clock),
-        |it, key| owner(it, key).shared(key).wait().unwrap(),
+        on_fast_path::<u64>(clock).as_rw(),
+        |it, key| it.holder(key.to_string(), TTL).shared(key).wait().unwrap(),
         |_, lease| lease.release().is_ok(),
     )
-    .rejects(|it, key| rival(it).exclusive(key).if_free().wait().is_err())
-    .cancels(|it, key| cancel(rival(it).exclusive(key).timeout(TTL)))
-    .sweeps(sweep)
+    .rejects(|it, key| it.holder("rival", TTL).exclusive(key).if_free().wait().is_err())
+    .cancels(|it, key| cancel(it.holder("rival", TTL).exclusive(key).timeout(TTL)))
+    .sweeps(|it| while it.sweep() == Some(Duration::ZERO) {})
 }
 
 fn keyed_lock(clock: &ManualClock) -> Subject {
@@ -344,7 +344,7 @@ fn leased_map(leases: Leases<u64>) -> Subject {
         },
     )
     .rejects(|map, key| {
-        map.insert(rival(map.leases()).shared(!key).wait().unwrap().as_lease(), 0).is_err()
+        map.insert(rival(map.leases()).permit(!key, 1).wait().unwrap().as_lease(), 0).is_err()
     })
     .sweeps(|map| sweep(map.leases()))
 }

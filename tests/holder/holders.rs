@@ -219,8 +219,8 @@ fn holders_that_wait_for_each_other_are_named() {
     waits.sort_unstable();
     assert_eq!(waits, [("ann".into(), 2), ("bob".into(), 1)]);
     let text = found[0].to_string();
-    assert!(text.contains("ann waits for 2, which bob holds"), "{text}");
-    assert!(text.contains("holds, and "), "{text}");
+    assert!(text.contains("ann waits for 2 behind bob"), "{text}");
+    assert!(text.contains("bob waits for 1 behind ann") && text.contains(", and "), "{text}");
     drop(one);
     assert!(world.leases.deadlocks().is_empty());
     drop(two);

@@ -178,8 +178,13 @@ fn a_used_table_keeps_its_leases_and_its_tokens() {
 #[test]
 fn a_table_whose_permits_have_drawn_tokens_is_used() {
     let table = LeaseTable::<u64>::builder().sweep_by_hand().build().unwrap();
-    let earlier =
-        Leases::from(table.clone()).holder("ann", TERM).exclusive(1).wait().unwrap().token();
+    let earlier = Leases::from(table.clone())
+        .holder("ann", TERM)
+        .permit(1, 1)
+        .wait()
+        .unwrap()
+        .as_lease()
+        .token();
     assert!(Leases::from(table).holder("bob", TERM).acquire(1).wait().unwrap().token() > earlier);
 }
 

@@ -78,5 +78,8 @@ fn assert_all_kinds_queue(me: &Holder<Odd>) {
     let (same, its) = (me.clone(), key.clone());
     assert_queues(move || same.permit(&its, 1).if_free().wait().ok(), me.permit(&key, 1));
     let (same, its) = (me.clone(), key.clone());
-    assert_queues(move || same.exclusive(&its).if_free().wait().ok(), me.shared(&key));
+    assert_queues(
+        move || same.as_rw().exclusive(&its).if_free().wait().ok(),
+        me.as_rw().shared(&key),
+    );
 }

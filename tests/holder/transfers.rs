@@ -38,7 +38,7 @@ impl Scene {
         let keys = LISTED.map(|id| self.key(id));
         match self.kind {
             Kind::Plain => self.me.acquire_all(keys),
-            Kind::Exclusive => self.me.exclusive_all(keys),
+            Kind::Exclusive => self.me.as_rw().exclusive_all(keys),
         }
     }
 
@@ -47,7 +47,7 @@ impl Scene {
         let rival = self.world.leases.holder("bob", 100 * TERM);
         match self.kind {
             Kind::Plain => Task::new(rival.acquire(self.key(id))),
-            Kind::Exclusive => Task::new(rival.exclusive(self.key(id))),
+            Kind::Exclusive => Task::new(rival.as_rw().exclusive(self.key(id))),
         }
     }
 
@@ -161,7 +161,10 @@ fn a_loss_between_two_keys_starts_the_request_again() {
     let losses: [fn(&Scene); 3] = [
         |scene| scene.world.jump(2 * RECLAIMED),
         |scene| scene.world.clock.advance(2 * RECLAIMED),
-        |scene| drop(scene.world.leases.revoke_owners(scene.key(1), 2 * TERM)),
+        |scene| match scene.kind {
+            Kind::Plain => drop(scene.world.leases.revoke(scene.key(1), 2 * TERM)),
+            Kind::Exclusive => drop(scene.world.leases.as_rw().revoke(scene.key(1), 2 * TERM)),
+        },
     ];
     for lose in losses {
         for_keys(&[2, 3], &|scene, id| {
@@ -260,7 +263,7 @@ fn any_number_of_keys_comes_in_the_order_of_the_list() {
             let mut seen = HashSet::new();
             let mut distinct = keys.clone();
             distinct.retain(|key| seen.insert(*key));
-            for all in [me.acquire_all(keys.clone()), me.exclusive_all(keys)] {
+            for all in [me.acquire_all(keys.clone()), me.as_rw().exclusive_all(keys)] {
                 assert!(all.wait().unwrap().iter().map(Lease::key).eq(&distinct), "{len}");
             }
         }

@@ -37,12 +37,12 @@ fn renewal_against_a_successor() {
 fn a_reclaimed_lease_against_a_clock_that_steps_back() {
     explore(2, &["collected", "waiting"], |outcomes| {
         let (world, cx) = (World::new(), || Context::from_waker(Waker::noop()));
-        let old = world.holder("ann").exclusive(1).wait().unwrap();
-        let mut next = world.holder("bob").exclusive(1);
+        let old = world.holder("ann").as_rw().exclusive(1).wait().unwrap();
+        let mut next = world.holder("bob").as_rw().exclusive(1);
         assert!(Pin::new(&mut next).poll(&mut cx()).is_pending());
         world.clock.advance(TERM * 2);
         let (cy, clock) = (world.holder("cy"), world.clock.clone());
-        let reclaim = move || drop(cy.exclusive(1).if_free().wait());
+        let reclaim = move || drop(cy.as_rw().exclusive(1).if_free().wait());
         let collect = move || {
             let polled = Pin::new(&mut next).poll(&mut cx());
             if polled.is_ready() {
@@ -62,11 +62,11 @@ fn a_revocation_by_other_leases_against_a_renewal() {
     explore(2, &["renewed", "revoked"], |outcomes| {
         let world = World::new();
         let other = Leases::from(world.table.clone());
-        let mut lease = world.holder("ann").exclusive(1).wait().unwrap();
+        let mut lease = world.holder("ann").as_rw().exclusive(1).wait().unwrap();
         world.clock.advance(TERM / 2);
         let ((renewed, lease), ()) = outcomes.race_two(
             move || (lease.renew(), lease),
-            move || drop(other.revoke_owners(1, Duration::ZERO)),
+            move || drop(other.as_rw().revoke(1, Duration::ZERO)),
         );
         assert_eq!(lease.check().unwrap_err().cause, Cause::Revoked);
         outcomes.reach(if renewed.is_ok() { "renewed" } else { "revoked" });

@@ -39,7 +39,7 @@ fn has_renewal_thread() -> bool {
 fn hold(fast: &Leases<u64>, in_table: &Leases<u64>, key: u64) -> [Lease<u64>; 3] {
     let ann = fast.holder("ann", TERM);
     let bob = in_table.holder("bob", TERM);
-    [ann.acquire(key).wait(), bob.acquire(key).wait(), ann.exclusive(key).wait()]
+    [ann.acquire(key).wait(), bob.acquire(key).wait(), ann.as_rw().exclusive(key).wait()]
         .map(Result::unwrap)
 }
 
@@ -96,7 +96,7 @@ fn a_blocked_executor_loses_each_kind_of_lease_and_its_job() {
 
     let requests =
         [&fast, &in_table, &shared].map(|it| it.holder("next", LONG).acquire(1).timeout(LONG));
-    let writer = fast.holder("next", LONG).exclusive(1).timeout(LONG);
+    let writer = fast.holder("next", LONG).as_rw().exclusive(1).timeout(LONG);
     thread::scope(|scope| {
         for request in requests {
             scope.spawn(|| request.wait().map(drop).unwrap());
@@ -229,7 +229,7 @@ fn a_forked_child_gets_the_keys_of_its_parents_calls_and_waits() {
         let child = fast.holder("child", LONG);
         for key in [1, 2] {
             drop(child.acquire(key).wait().unwrap());
-            drop(child.exclusive(key).wait().unwrap());
+            drop(child.as_rw().exclusive(key).wait().unwrap());
         }
         // These have had no request since the fork, and their time has run out all the same.
         thread::sleep((TERM * 3 / 2).saturating_sub(forked.elapsed()));

@@ -11,7 +11,9 @@ use leasehold::registry::Registry;
 use leasehold::shards::Shards;
 use leasehold::table::LeaseTable;
 use leasehold::testing::store::Store;
-use leasehold::{Flights, KeyedLock, KeyedRwLock, LeasedMap, Leases, LockedMap, Pool, Sessions};
+use leasehold::{
+    Flights, KeyedLock, KeyedRwLock, LeasedMap, Leases, LockedMap, Pool, RwLeases, Sessions,
+};
 
 use crate::support::{TERM, Task, own_process};
 
@@ -25,6 +27,10 @@ const CONSTRUCTORS: &[(&str, fn())] = &[
     ("Leases", || drop(leases())),
     ("Leases::builder", || drop(Leases::<u64>::builder().clock(ManualClock::new()).build())),
     ("Leases::on", || drop(Leases::<String>::on(Store::new().connect(Timing::new(TERM).unwrap())))),
+    ("RwLeases::on", || {
+        drop(RwLeases::<String>::on(Store::new().connect(Timing::new(TERM).unwrap())));
+    }),
+    ("build_rw", || drop(Leases::<u64>::builder().clock(ManualClock::new()).build_rw())),
     ("Holder", || drop(leases().holder("ann", TERM))),
     ("Ends", || drop(leases().ends())),
     ("LeaseTable", || drop(LeaseTable::<u64>::new())),
@@ -44,6 +50,7 @@ const CONSTRUCTORS: &[(&str, fn())] = &[
     ("KeyedRwLock", || drop(KeyedRwLock::<u64>::new().read(1).wait())),
     ("LockedMap", || drop(LockedMap::<u64, u64>::new().lock(1).wait())),
     ("permits", || drop(leases().holder("ann", TERM).permit(1, 1).wait())),
+    ("RwLeases", || drop(RwLeases::<u64>::default().holder("ann", TERM).shared(1).wait())),
     ("wait queues", || {
         let holder = leases().holder("ann", TERM);
         let _lease = holder.acquire(1).wait();

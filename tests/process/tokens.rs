@@ -13,7 +13,7 @@ use leasehold::registry::Registry;
 use leasehold::shards::Shards;
 use leasehold::table::{HolderId, LeaseTable, Lost};
 use leasehold::testing::store::Store;
-use leasehold::{KeyedLock, KeyedRwLock, Leases, LockedMap, Pool, Token};
+use leasehold::{KeyedLock, KeyedRwLock, Leases, LockedMap, Pool, RwLeases, Token};
 
 use crate::support::keys::{Census, Odd};
 use crate::support::own_process;
@@ -65,11 +65,11 @@ const SOURCES: &[(&str, Source)] = &[
         Box::new(move || me.permit(1, 1).wait().unwrap().token().into_parts().1)
     }),
     ("readers", || {
-        let me = leases().holder("ann", TERM);
+        let me = RwLeases::<u64>::default().holder("ann", TERM);
         Box::new(move || me.shared(1).wait().unwrap().token().into_inner())
     }),
     ("writers", || {
-        let me = leases().holder("ann", TERM);
+        let me = RwLeases::<u64>::default().holder("ann", TERM);
         Box::new(move || me.exclusive(1).wait().unwrap().token())
     }),
     ("KeyedLock", || {

@@ -31,6 +31,8 @@ fn with_keys_only() {
         Lease<K>,
         Leases<K>,
         LeasesBuilder<K>,
+        RwHolder<K>,
+        RwLeases<K>,
         Watch<K>,
         Deadlock<K>,
         Holding<K>,
@@ -208,6 +210,7 @@ fn a_future_has_no_auto_trait_that_its_inner_future_lacks() {
 fn handles_and_requests_are_unpin<K: Key, V: 'static>() {
     fn is_unpin<T: Unpin>() {}
 
+    is_unpin::<(RwLeases<K>, RwHolder<K>)>();
     is_unpin::<(Leases<K>, Holder<K>, Acquire<K>, Lease<K>, Watch<K>, Ended<K>)>();
     is_unpin::<(lock::Guard<K>, lock::ValueGuard<K, V>, flights::Run<'_, K, ()>)>();
     is_unpin::<lock::Request<'_, lock::ValueGuard<K, V>>>();

@@ -14,7 +14,8 @@ use leasehold::registry::{Provider, Registry};
 use leasehold::runner::Job;
 use leasehold::table::Subscription;
 use leasehold::{
-    Flights, Holder, KeyedLock, KeyedRwLock, Lease, Leases, LockedMap, Pool, Sessions, flights,
+    Flights, Holder, KeyedLock, KeyedRwLock, Lease, Leases, LockedMap, Pool, RwHolder, Sessions,
+    flights,
 };
 use tokio::task::yield_now;
 use tokio::time::timeout;
@@ -26,6 +27,8 @@ fn leases() {
         spawn!(any::<Holder<K>>().acquire(any::<K>()).timeout(TTL));
         spawn!(any::<Holder<K>>().acquire_all(any::<Vec<K>>()));
         spawn!(any::<Holder<K>>().permit(any::<K>(), 2));
+        spawn!(any::<RwHolder<K>>().shared(any::<K>()));
+        spawn!(any::<RwHolder<K>>().exclusive(any::<K>()));
         spawn!(any::<Leases<K>>().ends().recv_async());
         spawn!(any::<Leases<K>>().ends().next());
         spawn!(any::<Subscription<K>>().recv_async());

@@ -22,6 +22,8 @@ fn without_values<K: Key>() {
     check! {
         Leases<K>,
         Holder<K>,
+        RwLeases<K>,
+        RwHolder<K>,
         Lease<K>,
         Watch<K>,
         Ended<K>,

@@ -93,8 +93,8 @@ async fn send(holder: Holder<Key>, key: Key, kind: Kind, queues: bool) -> Outcom
         Kind::Plain => send!(holder.acquire(key)).map(Held::Lease),
         Kind::Reacquire => send!(holder.reacquire(key)).map(Held::Lease),
         Kind::Permit => send!(holder.permit(key, PERMITS)).map(Held::Permit),
-        Kind::Shared => send!(holder.shared(key)).map(Held::Shared),
-        Kind::Exclusive => send!(holder.exclusive(key)).map(Held::Lease),
+        Kind::Shared => send!(holder.as_rw().shared(key)).map(Held::Shared),
+        Kind::Exclusive => send!(holder.as_rw().exclusive(key)).map(Held::Lease),
     }
 }
 
@@ -179,7 +179,12 @@ impl<'a> Run<'a> {
             Op::Release(it) => held(it).into_iter().for_each(|id| self.release(id)),
             Op::Renew(it) => held(it).into_iter().for_each(|id| self.renew(id)),
             Op::Check(it) => held(it).into_iter().for_each(|id| self.check(id)),
-            Op::Revoke { key, grace, all } => self.revoke(self.input.key(key), time(grace), all),
+            Op::Revoke { key, grace, all } => {
+                self.revoke(self.input.key(key), time(grace), if all { &[0, 1] } else { &[0] });
+                if all {
+                    self.revoke(self.input.key(key), time(grace), &[2]);
+                }
+            }
             Op::EndHolder(it) => {
                 self.check_ended();
                 let (holder, index) = &self.holders[name(it)];
@@ -358,20 +363,25 @@ impl<'a> Run<'a> {
         ended.for_each(|&id| self.check(id));
     }
 
-    fn revoke(&mut self, key: Key, grace: u64, all: bool) {
+    /// Makes the call that revokes these [resources](Kind::resource) of a key.
+    fn revoke(&mut self, key: Key, grace: u64, resources: &[usize]) {
         let leases = self.model.select(|it| {
             it.key == *key.number
                 && it.ended.is_none()
                 && it.excludes
-                && (all || it.kind.resource() == 0)
+                && resources.contains(&it.kind.resource())
         });
         // Within its margin, a lease that was not collected may or may not be known to have ended.
         let is_unsure = |it: &Request| it.stage == Stage::HandedOver && it.ended.is_some();
         if !self.model.select(|it| it.key == *key.number && is_unsure(it)).is_empty() {
             return;
         }
-        let revoke = if all { Leases::revoke_owners } else { Leases::revoke };
-        let reply = Task::new(revoke(&self.leases, key, ticks(grace))).poll();
+        let reply = match resources {
+            [0] => self.leases.revoke(key, ticks(grace)),
+            [0, 1] => self.leases.revoke_owners(key, ticks(grace)),
+            _ => self.leases.as_rw().revoke(key, ticks(grace)),
+        };
+        let reply = Task::new(reply).poll();
         assert_eq!(matches!(reply, Some(Err(_))), leases.is_empty(), "{reply:?}");
         assert!(reply != Some(Ok(())) || grace == 0);
         leases.into_iter().for_each(|id| self.model.revoke(id, grace));

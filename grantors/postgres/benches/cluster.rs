@@ -123,6 +123,7 @@ impl Bench {
         let me = self.connect().await?.holder("burst", TERM);
         let plain = self.burst(|n| me.acquire(format!("burst {n}"))).await?;
         let permits = self.burst(|_| me.permit("burst", BURST)).await?;
+        let me = self.connect().rw_leases().await?.holder("burst", TERM);
         let readers = self.burst(|_| me.shared("burst")).await?;
         let writers = self.burst(|n| me.exclusive(format!("burst {n}"))).await?;
         println!(

@@ -23,8 +23,8 @@ use std::time::{Duration, Instant};
 use std::{env, process};
 
 use futures_util::future::try_join_all;
-use leasehold::Leases;
 use leasehold::leadership::Election;
+use leasehold::{AcquireError, Lease, Leases, RwLeases};
 use leasehold_postgres::{Connect, connect};
 use tokio::time::timeout;
 
@@ -155,22 +155,19 @@ impl Bench {
         connect(&self.url).schema(&self.schema).migrate()
     }
 
-    async fn leases(
-        &self,
-        kind: Kind,
-        Crowd { connections, tasks, keys }: Crowd,
-    ) -> Result<Outcome> {
+    async fn leases(&self, kind: Kind, crowd: Crowd) -> Result<Outcome> {
         let there = self.connect().await?;
         let other = there.holder("other", TERM);
+        let there_rw = self.connect().rw_leases().await?;
         let mut hot_keys: Vec<HotKey> = Vec::new();
-        for key in (0..keys).map(|key| key.to_string()) {
+        for key in (0..crowd.keys).map(|key| key.to_string()) {
             hot_keys.push(match kind {
                 Kind::Permit => {
                     let permit = other.permit(key, 1).await?;
                     Box::new(move || permit.check().is_ok())
                 }
                 Kind::Shared => {
-                    let writer = other.exclusive(key).await?;
+                    let writer = there_rw.holder("other", TERM).exclusive(key).await?;
                     Box::new(move || writer.check().is_ok())
                 }
                 Kind::Campaign => {
@@ -184,25 +181,64 @@ impl Bench {
                 }
             });
         }
+        let mut outcome = match kind {
+            Kind::Shared => self.readers(crowd).await?,
+            _ => self.holders(kind, crowd).await?,
+        };
+        outcome.lost_hot_keys = hot_keys.iter().filter(|is_held| !is_held()).count();
+        drop(hot_keys);
+        there.close().await?;
+        there_rw.close().await?;
+        Ok(outcome)
+    }
+
+    /// Runs a load of readers. Its healthy leases and its free key are a writer's.
+    async fn readers(&self, Crowd { connections, tasks, keys }: Crowd) -> Result<Outcome> {
+        let replicas = try_join_all((0..connections).map(|_| self.connect().rw_leases())).await?;
+        let me = replicas[0].holder("me", TERM);
+        let load = |leases: &RwLeases| {
+            let (holder, limit) = (leases.holder("me", TERM), self.timeout);
+            self.load(tasks / connections, move |n| {
+                holder.shared((n % keys).to_string()).timeout(limit)
+            })
+        };
+        let outcome = self
+            .beside(replicas.iter().map(load), |key| me.exclusive(key).timeout(PATIENCE))
+            .await?;
+        try_join_all(replicas.iter().map(RwLeases::close)).await?;
+        Ok(outcome)
+    }
+
+    /// Runs a load of any other kind.
+    async fn holders(
+        &self,
+        kind: Kind,
+        Crowd { connections, tasks, keys }: Crowd,
+    ) -> Result<Outcome> {
         let replicas = try_join_all((0..connections).map(|_| self.connect().into_future())).await?;
         let me = replicas[0].holder("me", TERM);
-        let healthy = (0..self.healthy).map(|number| me.acquire(format!("healthy {number}")));
-        let healthy = try_join_all(healthy).await?;
-
         let loads =
             replicas.iter().map(|leases| self.request(leases, kind, tasks / connections, keys));
+        let outcome = self.beside(loads, |key| me.acquire(key).timeout(PATIENCE)).await?;
+        try_join_all(replicas.iter().map(Leases::close)).await?;
+        Ok(outcome)
+    }
+
+    /// Holds healthy leases while the loads run, and then times a request for a free key.
+    async fn beside<F: Future<Output = std::result::Result<Lease, AcquireError>>>(
+        &self,
+        loads: impl Iterator<Item: Future<Output = Result<u64>>>,
+        take: impl Fn(String) -> F,
+    ) -> Result<Outcome> {
+        let healthy = (0..self.healthy).map(|number| take(format!("healthy {number}")));
+        let healthy = try_join_all(healthy).await?;
         let requests = try_join_all(loads).await?.into_iter().sum();
 
         let stopped = Instant::now();
-        let free = me.acquire("free").timeout(PATIENCE).await?;
+        let _free = take("free".into()).await?;
         let recovery = stopped.elapsed();
-        let lost_hot_keys = hot_keys.iter().filter(|is_held| !is_held()).count();
         let lost = healthy.iter().filter(|lease| lease.check().is_err()).count();
-        drop((free, healthy, hot_keys));
-        for leases in replicas.iter().chain([&there]) {
-            leases.close().await?;
-        }
-        Ok(Outcome { requests, lost_hot_keys, lost, recovery })
+        Ok(Outcome { requests, lost_hot_keys: 0, lost, recovery })
     }
 
     /// Runs the tasks of one connection. Returns how many requests they have made.
@@ -214,7 +250,6 @@ impl Bench {
             Kind::Permit => {
                 self.load(tasks, move |n| holder.permit(key(n), 1).timeout(limit)).await
             }
-            Kind::Shared => self.load(tasks, move |n| holder.shared(key(n)).timeout(limit)).await,
             Kind::Campaign => {
                 let mut candidates = Vec::new();
                 for key in (0..keys).map(key) {

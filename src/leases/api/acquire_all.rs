@@ -20,7 +20,7 @@ use crate::sync::std_arc::Arc;
 use crate::table::waiting::queues::MaxWaiters;
 
 /// A request for several leases, all or none: await it in a task, or [wait](Self::wait) for it in a thread. Created by
-/// [`Holder::acquire_all`](crate::Holder::acquire_all) and [`Holder::exclusive_all`](crate::Holder::exclusive_all).
+/// [`Holder::acquire_all`](crate::Holder::acquire_all) and [`RwHolder::exclusive_all`](crate::RwHolder::exclusive_all).
 ///
 /// # Cancel safety
 ///
@@ -108,7 +108,7 @@ impl<K: Key> AcquireAll<K> {
     ///
     /// - on a request that is awaited, or was polled before;
     /// - with [`max_waiters`](Self::max_waiters) or a zero timeout;
-    /// - on [`exclusive_all`](crate::Holder::exclusive_all), and on remote leases.
+    /// - on [`exclusive_all`](crate::RwHolder::exclusive_all), and on remote leases.
     ///
     /// # Example
     ///

@@ -37,7 +37,7 @@ impl<K: Key> Leases<K> {
     }
 }
 
-/// The settings of [`Leases`]. Created by [`Leases::builder`], which has an example.
+/// The settings of [`Leases`] or [`RwLeases`](crate::RwLeases). Created by [`Leases::builder`], which has an example.
 #[derive(Clone, Debug)]
 #[must_use = "call `build` to create the leases"]
 pub struct LeasesBuilder<K = String, S = DefaultHashBuilder, C = QuantaClock>(Builder<K, S, C>);
@@ -51,7 +51,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> LeasesBuilder<K, 
     /// Sets the hasher of the table (default: [`DefaultHashBuilder`]).
     ///
     /// The fast path keeps its own randomly seeded hasher, and plain leases that collide there move to the table. Permits
-    /// and shared and exclusive leases use only the hasher of the fast path.
+    /// use only the hasher of the fast path.
     pub fn hasher<S2: BuildHasher + Send + Sync + 'static>(
         self,
         hasher: S2,

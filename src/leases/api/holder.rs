@@ -64,7 +64,8 @@ impl<K: Key> Holder<K> {
     /// The request waits until the key is free. To bound the wait, use [`timeout`](Acquire::timeout). A holder has no
     /// `try_acquire`: add [`if_free`](Acquire::if_free), as in `acquire(key).if_free().wait()`, which fails if the key is held.
     ///
-    /// This is a plain lease. It does not conflict with [permits, shared or exclusive leases](crate::permits) on the key.
+    /// This is a plain lease. It does not conflict with the key's [permits](Self::permit). If the key also has readers,
+    /// use [`RwLeases`](crate::RwLeases) for both them and its writers.
     ///
     /// # Example
     ///
@@ -126,9 +127,6 @@ impl<K: Key> Holder<K> {
     /// Such requests cannot deadlock with each other, because each acquires its keys in `Ord` order. While it waits for
     /// a key, it keeps those that it already has as [idle leases](crate::docs::holding#idle-leases), and starts again if it
     /// loses one. Holders that acquire keys one by one in another order can still deadlock with it.
-    ///
-    /// These are plain leases: they exclude neither readers nor writers. For that, use
-    /// [`exclusive_all`](Self::exclusive_all).
     ///
     /// # Example
     ///

@@ -235,7 +235,8 @@ impl fmt::Display for Lost {
 
 impl Error for Lost {}
 
-/// The error of [`Leases::revoke`](crate::Leases::revoke) and [`Leases::revoke_owners`](crate::Leases::revoke_owners).
+/// The error of [`Leases::revoke`](crate::Leases::revoke), [`Leases::revoke_owners`](crate::Leases::revoke_owners) and
+/// [`RwLeases::revoke`](crate::RwLeases::revoke).
 ///
 /// # Example
 ///

@@ -22,9 +22,9 @@ pub enum Mode {
         /// The permit's [slot](crate::permits::Permit::slot).
         slot: usize,
     },
-    /// From [`Holder::shared`](crate::Holder::shared).
+    /// From [`RwHolder::shared`](crate::RwHolder::shared).
     Shared,
-    /// From [`Holder::exclusive`](crate::Holder::exclusive).
+    /// From [`RwHolder::exclusive`](crate::RwHolder::exclusive).
     Exclusive,
 }
 
@@ -42,6 +42,13 @@ pub(crate) enum Role {
     PermitGate,
     /// The head of a remote queue of readers and writers, held by a reader.
     SharedGate,
+}
+
+/// Which of a key's two groups of holders a call concerns. They do not conflict with each other, or with its plain lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Group {
+    Permits,
+    ReadersAndWriter,
 }
 
 /// Follows the holder's name on a [`Role::SharedGate`], so that others can tell it from a writer.

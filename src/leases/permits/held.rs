@@ -37,7 +37,7 @@ impl<K: Key> Permit<K> {
 }
 
 /// A reader's lease on a key. It expires a term after its own last renewal, and is released on drop.
-/// Created by [`Holder::shared`](crate::Holder::shared).
+/// Created by [`RwHolder::shared`](crate::RwHolder::shared).
 #[must_use = "a lease that is dropped at once is released at once"]
 pub struct SharedLease<K: Key = String> {
     pub(super) lease: Lease<K>,

@@ -1,7 +1,7 @@
 //! Keyed semaphores and read-write locks, with a TTL per holder.
 //!
-//! Start with [`Holder::permit`](crate::Holder::permit), or with [`Holder::shared`](crate::Holder::shared) and
-//! [`Holder::exclusive`](crate::Holder::exclusive). The [manual](crate::docs::permits) covers fencing, fairness and limits.
+//! Start with [`Holder::permit`](crate::Holder::permit) for a semaphore, or with [`RwLeases`](crate::RwLeases) for
+//! readers and writers. The [manual](crate::docs::permits) covers fencing, fairness and limits.
 //!
 //! # Remote backends
 //!
@@ -21,8 +21,8 @@
 mod backend;
 mod fenced;
 mod held;
-mod owners;
-mod request;
+pub(super) mod owners;
+pub(super) mod request;
 
 pub use self::fenced::{FencedSlots, SlotToken};
 pub use self::held::{Permit, SharedLease};

@@ -1,4 +1,4 @@
-//! The operator's calls that reach every kind of lease on a key.
+//! The operator's calls that reach the many holders of a key.
 
 use core::time::Duration;
 
@@ -8,10 +8,12 @@ use crate::key::into_key::IntoKey;
 use crate::leases::api::leases::Leases;
 use crate::leases::common::error::{AcquireError, RevokeError, Unreachable};
 use crate::leases::common::reply::Reply;
-use crate::leases::common::role::Mode;
+use crate::leases::common::role::{Group, Mode};
 use crate::leases::state::LeasesState;
 use crate::leases::state::seam::{Owners, Source};
 use crate::mem::spaced::Spaced;
+
+type Revoked = Reply<Result<(), RevokeError>>;
 
 /// Returns the source of permits and shared leases, and creates it at its first use.
 pub(super) fn source<K: Key>(leases: &LeasesState<K>) -> Result<&Source<K>, AcquireError> {
@@ -22,7 +24,7 @@ pub(super) fn source<K: Key>(leases: &LeasesState<K>) -> Result<&Source<K>, Acqu
         Some(table) => backend::source(&leases.time, &table.clone().permit_host()),
         None if leases.remote().is_some_and(|it| it.permits().is_some()) => leases.plain.clone(),
         None => {
-            let reason = "permits and shared leases need the connection's own `Leases`";
+            let reason = "permits need the connection's own `Leases`";
             return Err(AcquireError::Failed(reason.into()));
         }
     };
@@ -30,10 +32,10 @@ pub(super) fn source<K: Key>(leases: &LeasesState<K>) -> Result<&Source<K>, Acqu
 }
 
 impl<K: Key> Leases<K> {
-    /// Returns the name and mode of every holder of a key: that of the plain lease, then readers or the writer, then
-    /// permits. [`owner`](Self::owner) sees only the plain lease.
+    /// Returns the name and mode of every holder of a key: that of its plain lease, and then those of its permits.
+    /// [`owner`](Self::owner) asks only about the plain lease.
     ///
-    /// A remote backend is asked about each of the key's 130 possible leases.
+    /// A remote backend is asked about each of the key's 65 possible leases.
     ///
     /// # Example
     ///
@@ -42,24 +44,22 @@ impl<K: Key> Leases<K> {
     /// use std::time::Duration;
     ///
     /// let leases = Leases::new();
-    /// let _writer = leases.holder("ann", Duration::from_secs(5)).exclusive("price").wait()?;
-    /// assert_eq!(leases.owners("price").wait()?, [("ann".into(), Mode::Exclusive)]);
+    /// let _permit = leases.holder("ann", Duration::from_secs(5)).permit("gpu", 1).wait()?;
+    /// assert_eq!(leases.owners("gpu").wait()?, [("ann".into(), Mode::Permit { slot: 0 })]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn owners(&self, key: impl IntoKey<K>) -> Reply<Result<Owners, Unreachable>> {
-        let (leases, key) = (self.state(), key.into_key());
-        let others = source(leases).ok().map(|source| source.backend.owners(leases, &key));
-        let plain = leases.control.owner(leases, key);
+        let key = key.into_key();
+        let permits = self.owners_in(Group::Permits, &key);
+        let plain = self.state().control.owner(self.state(), key);
         Reply::new(async {
             let mut owners = Vec::from_iter(plain.await?.map(|name| (name, Mode::Plain)));
-            if let Some(others) = others {
-                owners.extend(others.await?);
-            }
+            owners.extend(permits.await?);
             Ok(owners)
         })
     }
 
-    /// [Revokes](Self::revoke) every lease on a key, whatever its kind, each with the same grace. The reply is ready when
+    /// [Revokes](Self::revoke) the plain lease and every permit of a key, each with the same grace. The reply is ready when
     /// the last of them has ended. Waiters are not affected.
     ///
     /// # Errors
@@ -74,10 +74,10 @@ impl<K: Key> Leases<K> {
     /// use std::time::Duration;
     ///
     /// let leases = Leases::new();
-    /// let mut writer = leases.holder("ann", Duration::from_secs(5)).exclusive("price").wait()?;
-    /// let revoked = leases.revoke_owners("price", Duration::from_secs(60));
-    /// assert_eq!(writer.renew().unwrap_err().cause, Cause::Revoked);
-    /// drop(writer);
+    /// let mut permit = leases.holder("ann", Duration::from_secs(5)).permit("gpu", 4).wait()?;
+    /// let revoked = leases.revoke_owners("gpu", Duration::from_secs(60));
+    /// assert_eq!(permit.renew().unwrap_err().cause, Cause::Revoked);
+    /// drop(permit);
     /// revoked.wait()?;
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
@@ -86,19 +86,48 @@ impl<K: Key> Leases<K> {
         key: impl IntoKey<K>,
         grace: Duration,
     ) -> Reply<Result<(), RevokeError>> {
-        let (leases, key) = (self.state(), key.into_key());
-        let others = source(leases).map(|source| source.backend.revoke_owners(leases, &key, grace));
-        let mut replies = others.unwrap_or_default();
-        replies.push(leases.control.revoke(leases, key, grace));
-        Reply::new(async {
-            let mut result = Err(RevokeError::NotHeld);
-            for reply in replies {
-                match reply.await {
-                    Err(RevokeError::NotHeld) => {}
-                    revoked => result = Ok(revoked?),
-                }
-            }
-            result
-        })
+        let key = key.into_key();
+        let mut replies = self.revoke_in(Group::Permits, &key, grace);
+        replies.push(self.state().control.revoke(self.state(), key, grace));
+        all_ended(replies)
     }
+
+    /// Returns the holders in one group of a key.
+    pub(in crate::leases) fn owners_in(
+        &self,
+        group: Group,
+        key: &K,
+    ) -> Reply<Result<Owners, Unreachable>> {
+        match source(self.state()) {
+            Ok(source) => source.backend.owners(self.state(), key, group),
+            Err(_) => Reply::new(async { Ok(Vec::new()) }),
+        }
+    }
+
+    /// Revokes the leases in one group of a key.
+    pub(in crate::leases) fn revoke_in(
+        &self,
+        group: Group,
+        key: &K,
+        grace: Duration,
+    ) -> Vec<Revoked> {
+        let revoke =
+            |source: &Source<K>| source.backend.revoke_owners(self.state(), key, group, grace);
+        source(self.state()).map(revoke).unwrap_or_default()
+    }
+}
+
+/// Returns one reply for several revocations. It is `NotHeld` only if all of them are.
+#[inline] // Not generic, so the library would compile it for every program.
+pub(in crate::leases) fn all_ended(replies: Vec<Revoked>) -> Revoked {
+    Reply::new(async {
+        let mut result = Err(RevokeError::NotHeld);
+        for reply in replies {
+            match reply.await {
+                Err(RevokeError::NotHeld) => {}
+                revoked => result = Ok(revoked?),
+            }
+        }
+        result
+    })
 }

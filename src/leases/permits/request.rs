@@ -1,4 +1,4 @@
-//! Requests for permits and for shared and exclusive leases.
+//! Requests for permits and for shared and exclusive leases, and the holder that makes the last two.
 
 use core::convert::identity;
 use core::fmt;
@@ -35,7 +35,7 @@ impl<K: Key> Holder<K> {
     /// Returns a request for one of `limit` permits on a key: a FIFO semaphore whose permits expire unless renewed.
     ///
     /// Each permit occupies a [slot](Permit::slot) below its own `limit`, so if callers disagree, the largest limit bounds
-    /// the number of holders. Permits do not conflict with other kinds of lease on the same key. The request fails if
+    /// the number of holders. Permits do not conflict with the plain lease on the same key. The request fails if
     /// `limit` is 0 or above [`MAX_PERMITS`](super::MAX_PERMITS), or above [`MAX_REMOTE_HOLDERS`](super::MAX_REMOTE_HOLDERS) on a remote backend.
     ///
     /// # Example
@@ -63,59 +63,46 @@ impl<K: Key> Holder<K> {
             Err(_) => PendingPermit::failed(AcquireError::invalid_limit(limit)),
         })
     }
+}
 
+/// A named reader or writer of [`RwLeases`](crate::RwLeases), whose leases all have the same term (TTL). Created by
+/// [`RwLeases::holder`](crate::RwLeases::holder).
+///
+/// Clones are the same holder. Dropping a holder does not end its leases; [`end`](Self::end) does.
+/// [`RwLeases`](crate::RwLeases) has an example.
+pub struct RwHolder<K: Key = String>(pub(in crate::leases) Holder<K>);
+
+impl<K: Key> RwHolder<K> {
     /// Returns a request for a shared lease: the read side of a FIFO read-write lock. Each reader has its own term.
     ///
-    /// It waits while an [exclusive](Self::exclusive) lease is held or queued. **It does not conflict with a plain
-    /// [`acquire`](Self::acquire)**, so writers must use `exclusive`. On a remote backend, readers beyond
-    /// [`MAX_REMOTE_HOLDERS`](super::MAX_REMOTE_HOLDERS) wait.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::{Fenced, Leases};
-    /// use std::time::Duration;
-    ///
-    /// let price = Fenced::new(10);
-    /// let me = Leases::new().holder("shop", Duration::from_secs(30));
-    /// let mut reader = me.shared("price").wait()?; // In async code: `.await?`
-    /// let token = reader.renew()?;
-    /// assert_eq!(price.read_shared(token, |price| *price)?, 10);
-    /// drop(reader); // Or it hangs, and expires.
-    ///
-    /// let mut writer = me.exclusive("price").wait()?;
-    /// price.write(writer.renew()?, |price| *price = 12)?;
-    /// assert!(price.read_shared(token, |price| *price).is_err()); // A later writer has fenced this reader out.
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
+    /// It waits while an [exclusive](Self::exclusive) lease is held or queued, even if this holder is a reader already. On a
+    /// remote backend, readers beyond [`MAX_REMOTE_HOLDERS`](super::MAX_REMOTE_HOLDERS) wait.
     #[inline]
-    #[doc(alias("RwLock", "read lock"))]
+    #[doc(alias = "read lock")]
     pub fn shared(&self, key: impl IntoKey<K>) -> AcquireShared<K> {
-        AcquireShared(PendingPermit::new(self.state(), key.into_key(), Role::Shared(0)))
+        AcquireShared(PendingPermit::new(self.0.state(), key.into_key(), Role::Shared(0)))
     }
 
     /// Returns a request for an exclusive lease: the write side of a FIFO read-write lock.
     ///
     /// It waits until all earlier [shared](Self::shared) and exclusive leases have ended, including this holder's own:
-    /// there is no upgrade. Later readers queue behind it. **It does not conflict with a plain [`acquire`](Self::acquire).**
+    /// there is no upgrade. Later readers queue behind it.
     #[inline]
     #[doc(alias = "write lock")]
     pub fn exclusive(&self, key: impl IntoKey<K>) -> AcquireExclusive<K> {
-        AcquireExclusive(PendingPermit::new(self.state(), key.into_key(), Role::Exclusive))
+        AcquireExclusive(PendingPermit::new(self.0.state(), key.into_key(), Role::Exclusive))
     }
 
     /// Returns a request for [exclusive](Self::exclusive) leases on several keys, all or none. Like
-    /// [`acquire_all`](Self::acquire_all), it takes them in the order of `Ord`, so such requests cannot deadlock.
-    ///
-    /// **They do not conflict with plain leases**, including those of `acquire_all`.
+    /// [`Holder::acquire_all`], it takes them in the order of `Ord`, so such requests cannot deadlock.
     ///
     /// # Example
     ///
     /// ```
-    /// use leasehold::Leases;
+    /// use leasehold::RwLeases;
     /// use std::time::Duration;
     ///
-    /// let me = Leases::new().holder("teller", Duration::from_secs(5));
+    /// let me = RwLeases::new().holder("teller", Duration::from_secs(5));
     /// let _both = me.exclusive_all(["to", "from"]).wait()?;
     /// assert!(me.shared("from").if_free().wait().is_err());
     /// # Ok::<(), leasehold::AcquireError>(())
@@ -124,7 +111,30 @@ impl<K: Key> Holder<K> {
     where
         K: Ord,
     {
-        self.acquire_all(keys).with_requests(ask_exclusive)
+        self.0.acquire_all(keys).with_requests(ask_exclusive)
+    }
+
+    /// Ends the holder permanently, with its requests and leases, like [`Holder::end`].
+    pub fn end(&self) {
+        self.0.end();
+    }
+
+    /// Returns the holder's name, which appears in logs and reports.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        self.0.name()
+    }
+}
+
+impl<K: Key> Clone for RwHolder<K> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<K: Key> fmt::Debug for RwHolder<K> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RwHolder").field("name", &self.name()).finish_non_exhaustive()
     }
 }
 
@@ -345,7 +355,7 @@ macro_rules! request {
             }
 
             /// Makes the request fail with [`AcquireError::QueueFull`] instead of queueing behind `limit` or more waiters,
-            /// like [`Acquire::max_waiters`]. Readers and writers of a key share one queue, and its permits have another.
+            /// like [`Acquire::max_waiters`]. Readers and writers of a key share one queue.
             pub fn max_waiters(mut self, limit: usize) -> Self {
                 self.0.limits.max_waiters = MaxWaiters::new(limit);
                 self
@@ -387,12 +397,12 @@ request! {
 }
 
 request! {
-    /// A request for a shared lease, returned by [`Holder::shared`].
+    /// A request for a shared lease, returned by [`RwHolder::shared`].
     AcquireShared -> SharedLease, |(lease, token)| SharedLease { lease, token }
 }
 
 request! {
-    /// A request for an exclusive lease, returned by [`Holder::exclusive`].
+    /// A request for an exclusive lease, returned by [`RwHolder::exclusive`].
     AcquireExclusive -> Lease, |(lease, _)| lease
 }
 

@@ -15,7 +15,7 @@ use crate::idle::Storage;
 use crate::key::Key;
 use crate::leases::common::error::{AcquireError, RevokeError, Unreachable};
 use crate::leases::common::reply::Reply;
-use crate::leases::common::role::{MAX_REMOTE_HOLDERS, Mode, READER_MARK, Role};
+use crate::leases::common::role::{Group, MAX_REMOTE_HOLDERS, Mode, READER_MARK, Role};
 use crate::leases::state::grant::{Grant, Keeper, Place};
 use crate::leases::state::seam::{
     Backend, Compose, Control, Locality, Options, Owners, RemoteControl, Source, Turn,
@@ -82,15 +82,17 @@ impl<K: Key, R: Key> RemoteBackend<K, R> {
         }
     }
 
-    /// Returns every role in which the grantor can store a permit, a reader or a writer of a key.
-    fn roles(&self, key: &K) -> impl Iterator<Item = (Role, Mode)> {
+    /// Returns every role in which the grantor can store a lease of this group of a key.
+    fn roles(&self, key: &K, group: Group) -> impl Iterator<Item = (Role, Mode)> {
         let is_supported =
             self.remote.derived_key(&(self.remote_key)(key), Role::Exclusive).is_some();
-        let slots = 0..MAX_REMOTE_HOLDERS as u16;
-        let readers = slots.clone().map(|slot| (Role::Shared(slot), Mode::Shared));
-        let permits = slots.map(|slot| (Role::Permit(slot), Mode::Permit { slot: slot.into() }));
-        let all = readers.chain([(Role::Exclusive, Mode::Exclusive)]).chain(permits);
-        all.filter(move |_| is_supported)
+        let slots = (0..MAX_REMOTE_HOLDERS as u16).map(move |slot| match group {
+            Group::Permits => (Role::Permit(slot), Mode::Permit { slot: slot.into() }),
+            Group::ReadersAndWriter => (Role::Shared(slot), Mode::Shared),
+        });
+        let writer =
+            (group == Group::ReadersAndWriter).then_some((Role::Exclusive, Mode::Exclusive));
+        slots.chain(writer).filter(move |_| is_supported)
     }
 }
 
@@ -125,9 +127,14 @@ impl<K: Key, R: Key> Backend<K> for RemoteBackend<K, R> {
         256
     }
 
-    fn owners(&self, _: &LeasesState<K>, key: &K) -> Reply<Result<Owners, Unreachable>> {
+    fn owners(
+        &self,
+        _: &LeasesState<K>,
+        key: &K,
+        group: Group,
+    ) -> Reply<Result<Owners, Unreachable>> {
         let find = |(role, mode)| (self.remote.find((self.remote_key)(key), role), mode);
-        let replies: Vec<_> = self.roles(key).map(find).collect();
+        let replies: Vec<_> = self.roles(key, group).map(find).collect();
         Reply::new(async {
             let mut owners = Vec::new();
             for (reply, mode) in replies {
@@ -145,10 +152,11 @@ impl<K: Key, R: Key> Backend<K> for RemoteBackend<K, R> {
         &self,
         _: &LeasesState<K>,
         key: &K,
+        group: Group,
         grace: Duration,
     ) -> Vec<Reply<Result<(), RevokeError>>> {
         let revoke = |(role, _)| self.remote.revoke_key((self.remote_key)(key), role, None, grace);
-        self.roles(key).map(revoke).collect()
+        self.roles(key, group).map(revoke).collect()
     }
 }
 

@@ -21,7 +21,7 @@ use crate::id::{HolderId, Token};
 use crate::key::Key;
 use crate::leases::common::error::{AcquireError, RevokeError, Unreachable};
 use crate::leases::common::reply::Reply;
-use crate::leases::common::role::{Mode, Role};
+use crate::leases::common::role::{Group, Mode, Role};
 use crate::monitor::stats::Stats;
 use crate::sync::std_arc::Arc;
 use crate::table::engine::first_try::FirstTry;
@@ -113,8 +113,15 @@ pub(crate) trait Backend<K: Key>: Send + Sync {
         Vec::new()
     }
 
-    /// Returns the holders of a key that [`Control::owner`] does not see.
-    fn owners(&self, _: &LeasesState<K>, _: &K) -> Reply<Result<Owners, Unreachable>> {
+    /// Returns at most `limit` of the holders that a request for a permit, or for a shared or exclusive lease, waits for.
+    /// Only the permit table knows them.
+    #[cfg(feature = "tracing")]
+    fn holders(&self, _waiter: &Tenure<K>, _limit: usize) -> Vec<HolderId> {
+        Vec::new()
+    }
+
+    /// Returns a group of a key's holders, which [`Control::owner`] does not see.
+    fn owners(&self, _: &LeasesState<K>, _: &K, _: Group) -> Reply<Result<Owners, Unreachable>> {
         Reply::new(async { Ok(Vec::new()) })
     }
 
@@ -126,11 +133,12 @@ pub(crate) trait Backend<K: Key>: Send + Sync {
     /// Makes the writer of a keyed lock a reader. Only the permit table has such leases.
     fn downgrade(&self, _: &Grant) {}
 
-    /// Revokes the leases on a key that [`Control::revoke`] does not reach.
+    /// Revokes a group of a key's leases, which [`Control::revoke`] does not reach.
     fn revoke_owners(
         &self,
         _: &LeasesState<K>,
         _: &K,
+        _: Group,
         _grace: Duration,
     ) -> Vec<Reply<Result<(), RevokeError>>> {
         Vec::new()

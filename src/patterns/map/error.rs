@@ -28,8 +28,8 @@ pub enum UpdateError {
     Hung,
     /// This call's closure hung, and the key was [reset](super::LeasedMap::reset) meanwhile.
     Reset,
-    /// The lease does not exclude the map's other writers: it is from other `Leases`, or is a permit, a shared or an
-    /// exclusive lease.
+    /// The lease does not exclude the map's other writers: it is a permit, or is from other `Leases` or from
+    /// `RwLeases`.
     ForeignLease,
     /// [`update_all`](super::LeasedMap::update_all) or `update_array` was given the same key twice.
     DuplicateKey,

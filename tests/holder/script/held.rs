@@ -45,8 +45,8 @@ macro_rules! with_request {
             Kind::Plain => case!($holder.acquire($key), Held::Plain),
             Kind::Reacquire => case!($holder.reacquire($key), Held::Plain),
             Kind::Permit => case!($holder.permit($key, PERMITS), Held::Permit),
-            Kind::Shared => case!($holder.shared($key), Held::Shared),
-            Kind::Exclusive => case!($holder.exclusive($key), Held::Exclusive),
+            Kind::Shared => case!($holder.as_rw().shared($key), Held::Shared),
+            Kind::Exclusive => case!($holder.as_rw().exclusive($key), Held::Exclusive),
         }
     }};
 }
@@ -72,7 +72,7 @@ pub(crate) fn ask_all<K: Key + Ord>(
 ) -> Asking<K> {
     let (request, wrap): (_, fn(_) -> _) = match kind {
         Kind::Plain | Kind::Reacquire => (holder.acquire_all(keys), Held::Plain),
-        _ => (holder.exclusive_all(keys), Held::Exclusive),
+        _ => (holder.as_rw().exclusive_all(keys), Held::Exclusive),
     };
     let request = match limit {
         Limit::Unlimited => request,

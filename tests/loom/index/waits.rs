@@ -221,7 +221,7 @@ fn wait_against_request(has_fast_path: bool, is_exclusive: bool) {
         let world = World::distant(has_fast_path);
         let ask = |holder: leasehold::Holder<u64>| async move {
             match is_exclusive {
-                true => holder.exclusive(1).await.unwrap(),
+                true => holder.as_rw().exclusive(1).await.unwrap(),
                 false => holder.acquire(1).await.unwrap(),
             }
         };

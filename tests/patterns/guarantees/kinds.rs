@@ -289,7 +289,8 @@ impl Subject {
             revoke: with(&(leases.clone(), key.clone()), |(leases, key)| {
                 Box::new(move |grace| match kind.mode() {
                     Mode::Plain => succeeds(leases.revoke(key(), grace)),
-                    _ => succeeds(leases.revoke_owners(key(), grace)),
+                    Mode::Permit { .. } => succeeds(leases.revoke_owners(key(), grace)),
+                    _ => succeeds(leases.as_rw().revoke(key(), grace)),
                 })
             }),
             close: with(&leases, |leases| Arc::new(move || drop(leases.close()))),
@@ -299,7 +300,8 @@ impl Subject {
                         leases.stats(),
                         leases.holdings(),
                         leases.owners(key()),
-                        leases.all_deadlocks(),
+                        leases.as_rw().owners(key()),
+                        leases.deadlocks(),
                     ));
                 })
             }),
@@ -435,9 +437,11 @@ fn holders<K: Key>(kind: Kind, leases: Leases<K>, key: impl Fn() -> K + 'static)
         let request = match kind {
             Kind::Permit => request(timed!(holder.permit(key(), 1), role), |it| it),
             Kind::Shared if role == Role::Worker && reads_next.replace(!reads_next.get()) => {
-                request(holder.shared(key()), |it| it)
+                request(holder.as_rw().shared(key()), |it| it)
             }
-            Kind::Shared | Kind::Exclusive => request(timed!(holder.exclusive(key()), role), lease),
+            Kind::Shared | Kind::Exclusive => {
+                request(timed!(holder.as_rw().exclusive(key()), role), lease)
+            }
             _ => request(timed!(holder.acquire(key()), role), lease),
         };
         (request, Box::new(move || holder.end()))

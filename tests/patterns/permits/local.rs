@@ -81,12 +81,12 @@ fn the_oldest_holding_of_each_kind_lists_its_waiters() {
     world.jump(TICK);
     let _second = ann.permit(1, 2).wait().unwrap();
     world.jump(TICK);
-    let _reader = ann.shared(1).wait().unwrap();
+    let _reader = ann.as_rw().shared(1).wait().unwrap();
     world.jump(TICK);
     let _plain = ann.acquire(1).wait().unwrap();
     let _permits = ["bob", "cy"].map(|name| Task::waiting(world.holder(name).permit(1, 2)));
     let _others = [
-        Task::waiting(world.holder("di").exclusive(1)),
+        Task::waiting(world.holder("di").as_rw().exclusive(1)),
         Task::waiting(world.holder("ed").acquire(1)),
     ];
     let waiting: Vec<_> = world.leases.holdings().iter().map(|it| it.waiting.join(" ")).collect();
@@ -115,10 +115,10 @@ fn threads_that_share_a_holder_exclude_each_other() {
             let permit = me.permit(1, 2).wait().unwrap();
             assert!(!slots[permit.slot()].swap(true, SeqCst));
             if round % 3 == 0 {
-                let _writer = me.exclusive(1).wait().unwrap();
+                let _writer = me.as_rw().exclusive(1).wait().unwrap();
                 drop(lock.try_write().unwrap());
             } else {
-                let _reader = me.shared(1).wait().unwrap();
+                let _reader = me.as_rw().shared(1).wait().unwrap();
                 drop(lock.try_read().unwrap());
             }
             slots[permit.slot()].store(false, SeqCst);
@@ -144,7 +144,7 @@ fn a_mass_expiry_is_reclaimed_in_steps_but_rejects_no_request() {
     assert_eq!(expirations(), PERMITS);
 
     // A writer needs every reader reclaimed.
-    let _readers = Vec::from_iter((0..PERMITS).map(|_| me.shared(2).wait().unwrap()));
+    let _readers = Vec::from_iter((0..PERMITS).map(|_| me.as_rw().shared(2).wait().unwrap()));
     world.clock.advance(2 * TERM);
-    assert!(me.exclusive(2).if_free().wait().is_ok());
+    assert!(me.as_rw().exclusive(2).if_free().wait().is_ok());
 }

@@ -15,7 +15,7 @@ use leasehold::grantor::Timing;
 use leasehold::table::LeaseTable;
 use leasehold::testing::cluster::Cluster;
 use leasehold::testing::store::Store;
-use leasehold::{AcquireError, Holder, Leases};
+use leasehold::{AcquireError, Holder, Leases, RwHolder, RwLeases};
 
 use crate::support::TERM;
 
@@ -24,12 +24,17 @@ const PROMISE: Duration = Duration::from_secs(10);
 
 struct Backend {
     leases: Leases,
+    rw: RwLeases,
     step: Box<dyn Fn(Duration)>,
 }
 
 impl Backend {
     fn holder(&self, name: &str) -> Holder {
         self.leases.holder(name, TERM)
+    }
+
+    fn rw_holder(&self, name: &str) -> RwHolder {
+        self.rw.holder(name, TERM)
     }
 
     fn pass(&self, time: Duration) {
@@ -59,17 +64,21 @@ fn on_both(scenario: &dyn Fn(&Backend)) {
     let table =
         LeaseTable::builder().shards(1).clock(clock.clone()).sweep_by_hand().build().unwrap();
     let leases = Leases::from(table.clone());
+    let rw = Leases::builder().clock(clock.clone()).sweep_by_hand().build_rw();
+    let swept = rw.clone();
     let step = Box::new(move |time| {
         clock.advance(time);
         while table.sweep(100).unwrap().more {}
+        while swept.sweep() == Some(Duration::ZERO) {}
     });
-    scenario(&Backend { leases, step });
+    scenario(&Backend { leases, rw, step });
 
     for (name, cluster) in [("through the gate", cluster(1)), ("with pools", extended(1, 1))] {
         println!("remote, {name}");
-        let process = cluster.process();
+        let (process, rw_process) = (cluster.process(), cluster.rw_process());
         scenario(&Backend {
             leases: process.leases().clone(),
+            rw: rw_process.leases().clone(),
             step: Box::new(move |time| cluster.pass(time)),
         });
     }

@@ -38,7 +38,10 @@ fn concurrent_attempts_all_succeed_while_there_is_room() {
     process.faults().set(Trouble::none().delay(Duration::from_millis(5)));
     let ann = process.leases().holder("ann", TERM);
     let both = async || {
-        (ann.permit("gpu", 6).if_free().await.unwrap(), ann.shared("doc").if_free().await.unwrap())
+        (
+            ann.permit("gpu", 6).if_free().await.unwrap(),
+            ann.as_rw().shared("doc").if_free().await.unwrap(),
+        )
     };
     let (mut tasks, mut held) = (Vec::from([(); 6].map(|()| Task::waiting(both()))), Vec::new());
     for _ in 0..200 {
@@ -55,9 +58,9 @@ fn beyond_the_remote_limit_permits_fail_and_readers_wait() {
     assert!(ann.permit("gpu", MAX_REMOTE_HOLDERS).wait().is_ok());
     let error = ann.permit("gpu", MAX_REMOTE_HOLDERS + 1).wait().unwrap_err();
     assert!(error.to_string().contains("1 to 64 on a remote backend"), "{error}");
-    let reader = |_| ann.shared("doc").if_free().wait().unwrap();
+    let reader = |_| ann.as_rw().shared("doc").if_free().wait().unwrap();
     let mut readers: Vec<_> = (0..MAX_REMOTE_HOLDERS).map(reader).collect();
-    let mut extra = Task::waiting(ann.shared("doc"));
+    let mut extra = Task::waiting(ann.as_rw().shared("doc"));
     readers.pop();
     assert!(extra.run().unwrap().is_ok());
 }
@@ -68,7 +71,7 @@ fn an_operator_revokes_by_the_stored_key() {
     let (worker, operator) = (cluster.process(), cluster.process());
     let ann = worker.leases().holder("ann", TERM);
     let (permit, writer) =
-        (ann.permit("a/b", 1).wait().unwrap(), ann.exclusive("doc").wait().unwrap());
+        (ann.permit("a/b", 1).wait().unwrap(), ann.as_rw().exclusive("doc").wait().unwrap());
     for (lease, key) in [(permit.as_lease(), "permit/a/b/0"), (&writer, "shared/doc/gate")] {
         assert_eq!(lease.stored_key().unwrap(), key);
         let mut ended = Task::waiting(lease.ended());
@@ -92,7 +95,9 @@ fn with_pools_a_burst_takes_one_round_trip() {
     let ann = process.leases().holder("ann", TERM);
     let burst = || 0..MAX_REMOTE_HOLDERS;
     let mut permits: Vec<_> = burst().map(|_| Task::waiting(ann.permit("gpu", 64))).collect();
-    let reader = |n| if n % 2 == 0 { ann.shared("doc") } else { ann.shared("doc").if_free() };
+    let reader = |n| {
+        if n % 2 == 0 { ann.as_rw().shared("doc") } else { ann.as_rw().shared("doc").if_free() }
+    };
     let mut readers: Vec<_> = burst().map(|n| Task::waiting(reader(n))).collect();
     (0..2).for_each(|_| cluster.pass(way));
     let permits: Vec<_> = permits.iter_mut().map(|it| it.run().unwrap().unwrap()).collect();
@@ -116,7 +121,7 @@ fn a_long_grace_lasts_while_its_process_runs_and_one_promise_after_that() {
         let (ann, bob) = (here.leases().holder("ann", TERM), there.leases().holder("bob", TERM));
         let ask = async |me: &leasehold::Holder| match key {
             "doc" => me.acquire("doc").await.unwrap(),
-            _ => me.exclusive("doc").await.unwrap(),
+            _ => me.as_rw().exclusive("doc").await.unwrap(),
         };
         let mut lease = Task::new(ask(&ann)).poll().unwrap();
         let (mut next, mut ended) = (Task::waiting(ask(&bob)), Task::waiting(lease.ended()));

@@ -132,7 +132,7 @@ fn the_kinds_of_lease_on_one_key_are_independent() {
         let ann = backend.holder("ann");
         let permit = ann.permit("gpu", 1).if_free().wait().unwrap();
         let plain = ann.acquire("gpu").if_free().wait().unwrap();
-        let writer = ann.exclusive("gpu").if_free().wait().unwrap();
+        let writer = backend.rw_holder("ann").exclusive("gpu").if_free().wait().unwrap();
         backend.leases.revoke("gpu", Duration::ZERO);
         assert!(plain.check().is_err() && permit.check().is_ok() && writer.check().is_ok());
     });
@@ -188,7 +188,7 @@ fn shutdown_rejects_waiters_and_revokes_holders() {
         let mut waiter = Task::waiting(backend.holder("bob").permit("gpu", 2));
         let mut closed = Task::waiting(backend.leases.close());
         assert_eq!(waiter.run().unwrap().unwrap_err(), AcquireError::Closed);
-        assert_eq!(backend.holder("cy").shared("gpu").wait().unwrap_err(), AcquireError::Closed);
+        assert_eq!(backend.holder("cy").permit("gpu", 2).wait().unwrap_err(), AcquireError::Closed);
         let mut revoked = Task::waiting(backend.leases.revoke_all(TERM / 8));
         assert_eq!(held[0].renew().unwrap_err().cause, Cause::Revoked);
         assert_eq!(held.remove(0).release(), Ok(()));

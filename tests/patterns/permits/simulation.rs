@@ -43,8 +43,8 @@ impl<K: Key> Held<K> {
         Task::new(async move {
             match kind {
                 Kind::Permit => Self::Permit(holder.permit(key, PERMITS).await.unwrap()),
-                Kind::Shared => Self::Shared(holder.shared(key).await.unwrap()),
-                Kind::Exclusive => Self::Exclusive(holder.exclusive(key).await.unwrap()),
+                Kind::Shared => Self::Shared(holder.as_rw().shared(key).await.unwrap()),
+                Kind::Exclusive => Self::Exclusive(holder.as_rw().exclusive(key).await.unwrap()),
             }
         })
     }

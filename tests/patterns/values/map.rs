@@ -60,8 +60,9 @@ fn a_revoked_holder_can_write_during_its_grace() {
 fn leases_that_do_not_exclude_the_other_writers_are_rejected() {
     let (world, map) = setup();
     let (me, other) = (world.holder("ann"), World::new());
-    let (permit, shared) = (me.permit(1, 2).wait().unwrap(), me.shared(1).wait().unwrap());
-    let (exclusive, foreign) = (me.exclusive(2).wait().unwrap(), other.acquire("bob", 1));
+    let rw = leasehold::RwLeases::default().holder("ann", TERM);
+    let (permit, shared) = (me.permit(1, 2).wait().unwrap(), rw.shared(1).wait().unwrap());
+    let (exclusive, foreign) = (rw.exclusive(2).wait().unwrap(), other.acquire("bob", 1));
     let own = world.acquire("ann", 3);
     for lease in [permit.as_lease(), shared.as_lease(), &exclusive, &foreign] {
         assert_eq!(map.insert(lease, 1), Err(UpdateError::ForeignLease));

@@ -28,7 +28,7 @@ const KINDS: [fn(&Holder<u64>, usize) -> Request; 4] = [
     |me, limit| erase(me.acquire(1).max_waiters(limit)),
     |me, limit| erase(me.acquire_all([1]).max_waiters(limit)),
     |me, limit| erase(me.permit(1, 1).max_waiters(limit)),
-    |me, limit| erase(me.exclusive(1).max_waiters(limit)),
+    |me, limit| erase(me.as_rw().exclusive(1).max_waiters(limit)),
 ];
 
 fn error(mut request: Request) -> Option<AcquireError> {
@@ -74,11 +74,17 @@ fn every_kind_agrees_with_a_bounded_fifo() {
 fn readers_count_with_writers_and_other_kinds_do_not() {
     let world = World::new();
     let me = world.holder("ann");
-    let _held =
-        (me.shared(1).wait().unwrap(), me.permit(1, 1).wait().unwrap(), world.acquire("ann", 1));
-    assert!(me.shared(1).max_waiters(0).wait().is_ok(), "it need not queue");
-    let _waiting = (Task::waiting(me.exclusive(1)), Task::waiting(me.shared(1).max_waiters(2)));
-    assert_eq!(me.shared(1).max_waiters(2).wait().unwrap_err(), AcquireError::QueueFull);
+    let _held = (
+        me.as_rw().shared(1).wait().unwrap(),
+        me.permit(1, 1).wait().unwrap(),
+        world.acquire("ann", 1),
+    );
+    assert!(me.as_rw().shared(1).max_waiters(0).wait().is_ok(), "it need not queue");
+    let _waiting = (
+        Task::waiting(me.as_rw().exclusive(1)),
+        Task::waiting(me.as_rw().shared(1).max_waiters(2)),
+    );
+    assert_eq!(me.as_rw().shared(1).max_waiters(2).wait().unwrap_err(), AcquireError::QueueFull);
     Task::waiting(me.permit(1, 1).max_waiters(1));
     Task::waiting(me.acquire(1).max_waiters(1));
     assert!(me.reacquire(1).max_waiters(0).wait().is_ok(), "a takeover does not queue");
@@ -145,8 +151,8 @@ fn remote_backends_reject_a_bound() {
         erase(me.acquire(1).max_waiters(8)),
         erase(me.acquire_all([1, 2]).max_waiters(8)),
         erase(me.permit(1, 2).max_waiters(8)),
-        erase(me.shared(1).max_waiters(8)),
-        erase(me.exclusive(1).max_waiters(8)),
+        erase(me.as_rw().shared(1).max_waiters(8)),
+        erase(me.as_rw().exclusive(1).max_waiters(8)),
     ] {
         assert!(
             matches!(error(request), Some(AcquireError::Failed(why)) if why.contains("`max_waiters`"))

@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold::leadership::Election;
 use leasehold::registry::Registry;
 use leasehold::shards::Shards;
-use leasehold::{Cause, Leases};
+use leasehold::{Cause, Leases, RwLeases};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -18,21 +18,26 @@ const TEST: &str = "crashes::a_successor_takes_over_within_a_promise_from_every_
 const STATES: [&str; 5] = ["waiting", "held", "revoked", "draining", "closing"];
 
 /// Takes a lease of every kind.
-async fn take_all(leases: &Leases, name: &'static str) -> (JoinSet<Box<dyn Send>>, Shards) {
+async fn take_all(
+    leases: &Leases,
+    rw: &RwLeases,
+    name: &'static str,
+) -> (JoinSet<Box<dyn Send>>, Shards) {
     let (me, mut all) = (leases.holder(name, LONG), JoinSet::<Box<dyn Send>>::new());
     let election = Election::<()>::on(leases, "a").await.unwrap();
     let registry = Registry::<String, String>::on(leases, "a").await.unwrap();
     let shards = Shards::on(leases, "a", 1).await.unwrap();
     let mut member = shards.member(name, LONG).drain_limit(Duration::MAX);
+    let rw = rw.holder(name, LONG);
     // The victim reads, so its successor must write.
-    let (plain, permit, writer) = (me.acquire("a"), me.permit("a", 1), me.exclusive("a"));
+    let (plain, permit, writer) = (me.acquire("a"), me.permit("a", 1), rw.exclusive("a"));
     all.spawn(async { Box::new(plain.await.unwrap()) as _ });
     all.spawn(async { Box::new(permit.await.unwrap()) as _ });
     all.spawn(async { Box::new(writer.await.unwrap()) as _ });
     all.spawn(async move {
         match name {
-            "victim" => Box::new(me.shared("b").await.unwrap()) as _,
-            _ => Box::new(me.exclusive("b").await.unwrap()) as _,
+            "victim" => Box::new(rw.shared("b").await.unwrap()) as _,
+            _ => Box::new(rw.exclusive("b").await.unwrap()) as _,
         }
     });
     all.spawn(
@@ -45,26 +50,29 @@ async fn take_all(leases: &Leases, name: &'static str) -> (JoinSet<Box<dyn Send>
     (all, shards)
 }
 
-async fn open(port: u16, state: &str) -> Leases {
-    to(port, PROMISE).schema("crashes").name_space(state).await.unwrap()
+async fn open(port: u16, state: &str) -> (Leases, RwLeases) {
+    let connect = || to(port, PROMISE).schema("crashes").name_space(state);
+    (connect().await.unwrap(), connect().rw_leases().await.unwrap())
 }
 
 async fn victim(port: u16, state: &str) {
-    let leases = open(port, state).await;
-    let (all, shards) = take_all(&leases, "victim").await;
+    let (leases, rw) = open(port, state).await;
+    let (all, shards) = take_all(&leases, &rw, "victim").await;
     let _held = all.join_all().await;
     if state == "closing" {
         drop((shards.close(), leases.revoke_all(Duration::MAX), leases.close()));
+        drop((rw.revoke_all(Duration::MAX), rw.close()));
     }
     pending::<()>().await;
 }
 
 async fn kill_when(state: &'static str) {
     let (port, admin) = (server().port(), server().client().await);
-    let (first, successor) = (open(port, state).await, open(port, state).await);
+    let (first, first_rw) = open(port, state).await;
+    let (successor, successor_rw) = open(port, state).await;
     let mut held = Vec::new();
     if state == "waiting" {
-        held = take_all(&first, "first").await.0.join_all().await;
+        held = take_all(&first, &first_rw, "first").await.0.join_all().await;
     }
     let process = Process::start(TEST, &format!("{port} {state}"));
     let rows = format!(
@@ -97,7 +105,7 @@ async fn kill_when(state: &'static str) {
         assert_eq!(admin.query(&count(&renewed, 7), &[]).await.unwrap().len(), 1, "{state}");
         assert!(own.check().is_ok(), "{state}");
     }
-    let (next, _shards) = take_all(&successor, "successor").await;
+    let (next, _shards) = take_all(&successor, &successor_rw, "successor").await;
     drop((process, held));
     let kept = format!(
         "SELECT {rows} AND expires > clock_timestamp() + '{PROMISE:?}'

@@ -75,16 +75,23 @@ async fn every_call_of_leases_takes_one_round_trip() {
     let plain = takes!(proxy, 1, ann.acquire("a")).unwrap();
     takes!(proxy, 1, bob.acquire("a").if_free()).unwrap_err();
     let permit = takes!(proxy, 1, ann.permit("b", 2)).unwrap();
-    let reader = takes!(proxy, 1, ann.shared("c")).unwrap();
-    let writer = takes!(proxy, 1, ann.exclusive("d")).unwrap();
     takes!(proxy, 1, leases.owner("a")).unwrap();
     takes!(proxy, 1, leases.list("")).unwrap();
-    drop((permit, reader, writer));
+    drop(permit);
     // This follows the releases, which may or may not have left together.
     leases.owner("a").await.unwrap();
     proxy.take_round_trips();
     drop(plain);
     takes!(proxy, 1, leases.close()).unwrap();
+}
+
+#[tokio::test]
+async fn a_reader_and_a_writer_take_one_round_trip() {
+    let proxy = Proxy::to(server().port());
+    let ann = distant(&proxy, "rw_trips").rw_leases().await.unwrap().holder("ann", LONG);
+    proxy.take_round_trips();
+    let _reader = takes!(proxy, 1, ann.shared("a")).unwrap();
+    let _writer = takes!(proxy, 1, ann.exclusive("b")).unwrap();
 }
 
 /// Three round trips take longer than an attempt. The job would be gone, and its worker would not learn that.

@@ -25,7 +25,9 @@ async fn everything_recovers_from([name, begin, end, cause]: [&str; 4]) {
     let inside = client(&url).await;
     let admin = if begin.contains("leasehold.") { &inside } else { &admin };
     let url = url.replace("//postgres:", &format!("//{name}:"));
-    let leases = connect(&url).migrate().timing(Timing::new(PROMISE).unwrap()).await.unwrap();
+    let open = || connect(&url).migrate().timing(Timing::new(PROMISE).unwrap());
+    let leases = open().await.unwrap();
+    let bob = open().rw_leases().await.unwrap().holder("bob", LONG);
     let election = Election::<()>::on(&leases, "a").await.unwrap();
     let registry = Registry::<String, String>::on(&leases, "a").await.unwrap();
     let mut member = Shards::on(&leases, "a", 1).await.unwrap().member("ann", LONG);
@@ -51,8 +53,8 @@ async fn everything_recovers_from([name, begin, end, cause]: [&str; 4]) {
             async { assert!(member.recv_async().await.is_some(), "{:?}", member.error()) },
             async { drop(ann.acquire("a").await.unwrap()) },
             async { drop(ann.permit("a", 1).await.unwrap()) },
-            async { drop(ann.shared("a").await.unwrap()) },
-            async { drop(ann.exclusive("b").await.unwrap()) },
+            async { drop(bob.shared("a").await.unwrap()) },
+            async { drop(bob.exclusive("b").await.unwrap()) },
             async { drop(candidate.campaign(()).await.unwrap()) },
             async { drop(provider.register("a", String::new()).await.unwrap()) },
         )

@@ -29,6 +29,8 @@ const RECORD: &str = "
         RETURN QUERY SELECT * FROM serve($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12);
     END $$";
 
+const IS_BLOCKED: &str = "SELECT FROM pg_locks WHERE relation = 'log'::regclass AND NOT granted";
+
 /// A connection whose statements are logged.
 struct Recorded {
     leases: Leases,
@@ -50,8 +52,7 @@ impl Recorded {
     async fn while_paused<T>(&self, submit: impl FnOnce() -> T) -> T {
         self.client.batch_execute("BEGIN; TRUNCATE log").await.unwrap();
         let _lookup = started(self.leases.owner("pause"));
-        let is_blocked = "SELECT FROM pg_locks WHERE relation = 'log'::regclass AND NOT granted";
-        until(&self.client, is_blocked).await;
+        until(&self.client, IS_BLOCKED).await;
         let result = submit();
         self.client.batch_execute("COMMIT").await.unwrap();
         result
@@ -81,14 +82,31 @@ async fn requests_of_any_kind_that_are_withdrawn_unsent_never_reach_the_server()
             drop(started(me.acquire("hot")));
             drop(started(me.acquire(format!("key {}", number % 200))));
             drop(started(me.permit("hot", 2)));
-            drop(started(me.shared("hot")));
-            drop(started(me.exclusive("hot")));
             drop(started(candidate.campaign(String::new())));
         }
     };
     recorded.while_paused(withdraw).await;
     let _free = me.acquire("free").await.unwrap();
     assert_eq!(recorded.statements().await.concat().len(), 1);
+}
+
+#[tokio::test]
+async fn readers_and_writers_that_are_withdrawn_unsent_never_reach_the_server() {
+    let recorded = Recorded::open("unsent_rw", LONG).await;
+    let leases = server().connect(LONG).schema("unsent_rw").rw_leases().await.unwrap();
+    let me = leases.holder("ann", LONG);
+
+    // The driver waits for the log, so it sends nothing until the commit.
+    recorded.client.batch_execute("BEGIN; TRUNCATE log").await.unwrap();
+    let pause = started(me.exclusive("pause"));
+    until(&recorded.client, IS_BLOCKED).await;
+    for _ in 0..1_000 {
+        drop(started(me.shared("hot")));
+        drop(started(me.exclusive("hot")));
+    }
+    recorded.client.batch_execute("COMMIT").await.unwrap();
+    let _held = (pause.await.unwrap(), me.exclusive("free").await.unwrap());
+    assert_eq!(recorded.statements().await.concat().len(), 2);
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold::grantor::{Grantor, Request, Timing};
 use leasehold::permits::MAX_REMOTE_HOLDERS;
-use leasehold::{AcquireError, Cause, Fenced, Leases};
+use leasehold::{AcquireError, Cause, Fenced, Leases, RwLeases};
 use leasehold_postgres::{Connection, guard};
 use tokio::task::JoinSet;
 
@@ -39,14 +39,15 @@ async fn integer_and_text_keys_share_all_slots() {
 
 #[test]
 fn threads_replace_a_hung_permit_and_a_hung_reader() {
-    let ann = server().leases(LONG).holder("ann", Duration::from_millis(500));
+    let short = Duration::from_millis(500);
+    let rw = || server().connect(LONG).rw_leases().wait().unwrap();
+    let permit = server().leases(LONG).holder("ann", short).permit("hung", 1).wait().unwrap();
+    let reader = rw().holder("ann", short).shared("hung").wait().unwrap();
     let bob = server().leases(LONG).holder("bob", LONG);
-    let (permit, reader) =
-        (ann.permit("hung", 1).wait().unwrap(), ann.shared("hung").wait().unwrap());
     let _next = bob.permit("hung", 1).timeout(DEADLINE).wait().unwrap();
     assert_eq!(permit.check().unwrap_err().cause, Cause::Expired);
-    let (writer, value) =
-        (bob.exclusive("hung").timeout(DEADLINE).wait().unwrap(), Fenced::new(()));
+    let writer = rw().holder("bob", LONG).exclusive("hung").timeout(DEADLINE).wait().unwrap();
+    let value = Fenced::new(());
     assert_eq!(reader.check().unwrap_err().cause, Cause::Expired);
     value.write(writer.token(), |()| ()).unwrap();
     assert!(value.read_shared(reader.token(), |()| ()).is_err());
@@ -54,8 +55,8 @@ fn threads_replace_a_hung_permit_and_a_hung_reader() {
 
 #[tokio::test]
 async fn a_writer_waits_for_guarded_readers_and_holds_back_new_ones() {
-    let ann = server().connect(LONG).await.unwrap().holder("ann", LONG);
-    let bob = server().connect(LONG).await.unwrap().holder("bob", LONG);
+    let ann = server().connect(LONG).rw_leases().await.unwrap().holder("ann", LONG);
+    let bob = server().connect(LONG).rw_leases().await.unwrap().holder("bob", LONG);
     let (first, second) = tokio::join!(ann.shared("ledger"), bob.shared("ledger"));
     let (first, second) = (first.unwrap(), second.unwrap());
     let (mut client, observer) = (server().client().await, server().client().await);
@@ -96,15 +97,19 @@ impl Grantor<String> for Counted {
 
 #[tokio::test]
 async fn each_request_of_a_burst_is_one_message_and_none_waits() {
-    let (connection, sent) = (server().connect(LONG).schema("burst").connection(), Arc::default());
-    let ann =
-        Leases::on(Counted(connection.await.unwrap(), Arc::clone(&sent), true)).holder("ann", LONG);
+    let sent = Arc::default();
+    let connect = async || {
+        let connection = server().connect(LONG).schema("burst").connection().await.unwrap();
+        Counted(connection, Arc::clone(&sent), true)
+    };
+    let ann = Leases::on(connect().await).holder("ann", LONG);
+    let bob = RwLeases::on(connect().await).holder("bob", LONG);
     let burst = || 0..MAX_REMOTE_HOLDERS;
-    let reader = |n| if n < 8 { ann.shared("a") } else { ann.shared("a").if_free() };
+    let reader = |n| if n < 8 { bob.shared("a") } else { bob.shared("a").if_free() };
     let (permits, readers, writers) = tokio::join!(
         JoinSet::from_iter(burst().map(|_| ann.permit("a", MAX_REMOTE_HOLDERS))).join_all(),
         JoinSet::from_iter(burst().map(reader)).join_all(),
-        JoinSet::from_iter((0..10).map(|key| ann.exclusive(key.to_string()))).join_all(),
+        JoinSet::from_iter((0..10).map(|key| bob.exclusive(key.to_string()))).join_all(),
     );
     assert!(
         permits.iter().all(Result::is_ok)
@@ -129,7 +134,9 @@ async fn readers_behind_a_writer_enter_together() {
     for (port, schema, promise) in
         [(server().port(), "convoy", LONG), (pooler.port, "pooled_convoy", AMPLE * 10)]
     {
-        let open = async |name| to(port, promise).schema(schema).await.unwrap().holder(name, LONG);
+        let open = async |name| {
+            to(port, promise).schema(schema).rw_leases().await.unwrap().holder(name, LONG)
+        };
         let ([ann, bob, carl], admin) =
             ([open("ann").await, open("bob").await, open("carl").await], server().client().await);
         let writer = ann.exclusive("a").await.unwrap();
@@ -158,10 +165,15 @@ async fn contending_clients_of_both_kinds_never_overlap() {
     let state = Arc::new(Mutex::new(([false; 3], 0, false, Fenced::new(()))));
     let mut tasks = JoinSet::new();
     for pools in [true, true, false] {
-        let connection = server().connect(AMPLE).schema("mixed").connection().await.unwrap();
-        let leases = Leases::on(Counted(connection, Arc::default(), pools));
+        let connect = async || {
+            let connection = server().connect(AMPLE).schema("mixed").connection().await.unwrap();
+            Counted(connection, Arc::default(), pools)
+        };
+        let leases = Leases::on(connect().await);
+        let rw_leases = RwLeases::on(connect().await);
         for _ in 0..4 {
             let (me, state) = (leases.holder("ann", LONG), state.clone());
+            let rw = rw_leases.holder("ann", LONG);
             let mut random = fastrand::Rng::with_seed(tasks.len() as u64);
             tasks.spawn(async move {
                 let hold = || tokio::time::sleep(Duration::from_millis(2));
@@ -185,7 +197,7 @@ async fn contending_clients_of_both_kinds_never_overlap() {
                         }
                         2 | 3 => {
                             async {
-                                let reader = me.shared("a").timeout(limit).await?;
+                                let reader = rw.shared("a").timeout(limit).await?;
                                 {
                                     let (_, readers, has_writer, fence) =
                                         &mut *state.lock().unwrap();
@@ -203,7 +215,7 @@ async fn contending_clients_of_both_kinds_never_overlap() {
                         }
                         _ => {
                             async {
-                                let writer = me.exclusive("a").timeout(limit).await?;
+                                let writer = rw.exclusive("a").timeout(limit).await?;
                                 {
                                     let (_, readers, has_writer, fence) =
                                         &mut *state.lock().unwrap();

@@ -32,7 +32,7 @@ use crate::key::Key;
 use crate::leases::api::revoked::{end_of, end_of_unheld};
 use crate::leases::common::error::{AcquireError, RevokeError, Unreachable};
 use crate::leases::common::reply::Reply;
-use crate::leases::common::role::Role;
+use crate::leases::common::role::{Group, Role};
 use crate::leases::index::key_hash::KeyHash;
 use crate::leases::state::grant::{Apart, Grant, PermitGrant, PermitRef, Place};
 use crate::leases::state::seam::{Backend, Options, Owners, Queue, Source, Turn};
@@ -101,20 +101,21 @@ impl<K: Key> PermitTable<K> {
         }
     }
 
-    /// Returns the valid grants on a key, with their shards and indices.
-    fn grants(&self, leases: &LeasesState<K>, key: &K) -> Vec<(Address, usize, PermitEntry)> {
-        let (hash, mut found) = (self.hash(leases, key), Vec::new());
-        for at in [false, true].map(|is_permit| Address { hash, is_permit }) {
-            let (lookup, shard) = self.find(at, key, false);
-            let now = self.time.now();
-            let grants =
-                lookup.semaphore.into_iter().flat_map(|semaphore| shard.grants_of(semaphore));
-            let valid = grants.filter(|(_, grant)| !grant.is_expired && now < grant.deadline);
-            let start = found.len();
-            found.extend(valid.map(|(index, grant)| (at, index, *grant)));
-            drop(shard);
-            sort_by_rank(&mut found[start..], |(_, _, grant)| grant.serial);
-        }
+    /// Returns the valid grants in one group of a key, oldest first, with their shards and indices.
+    fn grants(
+        &self,
+        leases: &LeasesState<K>,
+        key: &K,
+        group: Group,
+    ) -> Vec<(Address, usize, PermitEntry)> {
+        let at = Address { hash: self.hash(leases, key), is_permit: group == Group::Permits };
+        let (lookup, shard) = self.find(at, key, false);
+        let now = self.time.now();
+        let grants = lookup.semaphore.into_iter().flat_map(|semaphore| shard.grants_of(semaphore));
+        let valid = grants.filter(|(_, grant)| !grant.is_expired && now < grant.deadline);
+        let mut found = Vec::from_iter(valid.map(|(index, grant)| (at, index, *grant)));
+        drop(shard);
+        sort_by_rank(&mut found, |(_, _, grant)| grant.serial);
         found
     }
 
@@ -123,11 +124,12 @@ impl<K: Key> PermitTable<K> {
         &self,
         leases: &LeasesState<K>,
         key: &K,
+        group: Group,
         map: impl Fn(&(Address, usize, PermitEntry)) -> Option<R>,
     ) -> Vec<R> {
         let mut last = Vec::new();
         loop {
-            let grants = self.grants(leases, key);
+            let grants = self.grants(leases, key, group);
             let mapped: Vec<_> = grants.iter().filter_map(&map).collect();
             let serials: Vec<_> = grants.iter().map(|(_, _, grant)| grant.serial).collect();
             if !mapped.is_empty() || mem::replace(&mut last, serials.clone()) == serials {
@@ -340,9 +342,21 @@ impl<K: Key> Backend<K> for PermitTable<K> {
         queues.map(own_key).collect()
     }
 
-    fn owners(&self, leases: &LeasesState<K>, key: &K) -> Reply<Result<Owners, Unreachable>> {
+    #[cfg(feature = "tracing")]
+    fn holders(&self, waiter: &Tenure<K>, limit: usize) -> Vec<HolderId> {
+        let (lookup, shard) = self.find(self.address(waiter), &waiter.key, false);
+        let grants = lookup.semaphore.into_iter().flat_map(|semaphore| shard.grants_of(semaphore));
+        grants.take(limit).map(|(_, grant)| grant.id).collect()
+    }
+
+    fn owners(
+        &self,
+        leases: &LeasesState<K>,
+        key: &K,
+        group: Group,
+    ) -> Reply<Result<Owners, Unreachable>> {
         // The holders of other `Leases` have no names here.
-        let owners = self.map_grants(leases, key, |(_, _, grant)| {
+        let owners = self.map_grants(leases, key, group, |(_, _, grant)| {
             Some((tenure_of(leases, key, grant)?.holder.name.to_shared(), grant.mode()))
         });
         Reply::new(async { Ok(owners) })
@@ -362,11 +376,14 @@ impl<K: Key> Backend<K> for PermitTable<K> {
         &self,
         leases: &LeasesState<K>,
         key: &K,
+        group: Group,
         grace: Duration,
     ) -> Vec<Reply<Result<(), RevokeError>>> {
-        self.map_grants(leases, key, |(at, index, grant)| match tenure_of(leases, key, grant) {
-            Some(held) if held.granted().is_some() => held.revoke(grace).then(|| end_of(held)),
-            request => self.revoke_unheld((at.shard(), *index, grant.serial), request, grace),
+        self.map_grants(leases, key, group, |(at, index, grant)| {
+            match tenure_of(leases, key, grant) {
+                Some(held) if held.granted().is_some() => held.revoke(grace).then(|| end_of(held)),
+                request => self.revoke_unheld((at.shard(), *index, grant.serial), request, grace),
+            }
         })
     }
 
@@ -429,7 +446,11 @@ mod tests {
     #[test]
     fn a_request_that_waits_locks_its_shard_four_times() {
         let ann = Leases::<u64>::default().holder("ann", Duration::from_secs(3600));
-        assert_eq!(locks_of_a_wait(ann.permit(1, 1).wait(), ann.permit(1, 1)), 4);
+        let search_for_deadlock = u32::from(cfg!(feature = "tracing"));
+        assert_eq!(
+            locks_of_a_wait(ann.permit(1, 1).wait(), ann.permit(1, 1)),
+            4 + search_for_deadlock
+        );
 
         // A release that serves a waiter locks once too.
         let held = ann.permit(1, 1).wait();
@@ -454,7 +475,7 @@ mod tests {
         let leases = &request.holder.leases;
         let host = leases.local().unwrap().clone().permit_host();
         let permits = host.permit_table(&|| unreachable!()).downcast::<PermitTable<u64>>().unwrap();
-        let (at, index, grant) = permits.grants(leases, &1)[0];
+        let (at, index, grant) = permits.grants(leases, &1, Group::Permits)[0];
 
         // The revoking thread has seen the request without its lease, and resumes after the long call has begun.
         permit.renew_for(Duration::MAX).unwrap();
@@ -462,6 +483,6 @@ mod tests {
         assert!(permits.revoke_unheld(place, Some(request.clone()), term).is_some());
 
         assert_eq!(permit.renew().unwrap_err().cause, Cause::Revoked);
-        assert!(permits.trusts(permits.grants(leases, other.key())[0].2.deadline));
+        assert!(permits.trusts(permits.grants(leases, other.key(), Group::Permits)[0].2.deadline));
     }
 }

@@ -167,6 +167,7 @@ impl<K: Numbered> Driver<'_, K> {
             Action::RevokeOwners(key, grace) => {
                 self.revoking(grace, |it, _| it == key);
                 self.send(self.key(key), |leases, key| leases.revoke_owners(key, grace));
+                self.send(self.key(key), |leases, key| leases.as_rw().revoke(key, grace));
             }
             Action::RevokeAll(grace) => {
                 self.revoking(grace, |_, _| true);
@@ -177,7 +178,10 @@ impl<K: Numbered> Driver<'_, K> {
                 self.send((), |leases, ()| leases.close());
             }
             Action::Owner(key) => self.send(self.key(key), |leases, key| leases.owner(key)),
-            Action::Owners(key) => self.send(self.key(key), |leases, key| leases.owners(key)),
+            Action::Owners(key) => {
+                self.send(self.key(key), |leases, key| leases.owners(key));
+                self.send(self.key(key), |leases, key| leases.as_rw().owners(key));
+            }
             _ => unreachable!(),
         }
     }

@@ -15,10 +15,7 @@ impl<K: Numbered> Driver<'_, K> {
         let leases = &self.subject.leases;
         let lines = self.call(|| match action {
             Action::Holdings => self.holdings(),
-            Action::Deadlocks => {
-                let cycles = [leases.deadlocks(), leases.all_deadlocks()];
-                vec![format!("{:?}", cycles.map(|cycles| holders(&cycles)))]
-            }
+            Action::Deadlocks => vec![format!("{:?}", holders(&leases.deadlocks()))],
             Action::Stats => {
                 let lines = comparable(&leases.stats(), self.is_prompt, self.has_kept);
                 if self.is_swept { lines } else { Vec::new() }
