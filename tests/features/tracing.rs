@@ -360,6 +360,71 @@ fn a_request_that_closes_a_circle_names_all_of_it() {
     );
 }
 
+fn circle(holder: &str, circle: &str) -> String {
+    format!("WARN holders wait for each other: holder={holder:?} circle={circle:?}")
+}
+
+#[test]
+fn a_circle_may_pass_through_permits_and_plain_leases() {
+    let events = events(|world| {
+        let [ann, bob] = ["ann", "bob"].map(|name| world.holder(name));
+        let _lease = bob.acquire(1).wait();
+        // She waits before her first request for a permit.
+        let _first = Task::waiting(ann.acquire(1));
+        let _permit = ann.permit(2, 1).wait();
+        Task::waiting(bob.permit(2, 1));
+    });
+    assert_eq!(
+        events,
+        [circle("bob", "bob waits for 2, which ann has; ann waits for 1, which bob has")]
+    );
+}
+
+#[test]
+fn a_wait_for_a_permit_closes_a_circle_only_if_no_holder_can_run() {
+    let events = events(|world| {
+        let [ann, bob, cy, di] = ["ann", "bob", "cy", "di"].map(|name| world.holder(name));
+        let _leases = (ann.acquire(1).wait(), di.acquire(3).wait());
+        let _permits = [&bob, &cy].map(|holder| holder.permit(2, 2).wait());
+        let _bob = Task::waiting(bob.acquire(1));
+        Task::waiting(ann.permit(2, 2));
+        // Cy waits for a holder that can run.
+        let passing = Task::waiting(cy.acquire(3));
+        let _ann = Task::waiting(ann.permit(2, 2));
+        drop(passing);
+        Task::waiting(cy.acquire(1));
+    });
+    assert_eq!(
+        events,
+        [circle("cy", "cy waits for 1, which ann has; ann waits for 2, which cy has")]
+    );
+}
+
+#[test]
+fn a_circle_may_pass_through_readers_and_writers() {
+    let events = events(|world| {
+        let leases = Leases::<u64>::builder().clock(world.clock.clone()).sweep_by_hand().build_rw();
+        let [ann, bob, cy] = ["ann", "bob", "cy"].map(|name| leases.holder(name, TERM));
+        let _held = (ann.shared(1).wait(), cy.shared(1).wait(), bob.exclusive(2).wait());
+        let _ann = Task::waiting(ann.shared(2));
+        Task::waiting(bob.exclusive(1));
+    });
+    assert_eq!(
+        events,
+        [circle("bob", "bob waits for 1, which ann has; ann waits for 2, which bob has")]
+    );
+}
+
+#[test]
+fn tasks_that_share_holders_and_saturate_a_semaphore_are_no_circle() {
+    let events = events(|world| {
+        let holders = ["api", "batch"].map(|name| world.holder(name));
+        let _held = holders.each_ref().map(|holder| holder.permit(1, 2).wait());
+        let _waiting = holders.each_ref().map(|holder| Task::waiting(holder.permit(1, 2)));
+    });
+    assert_eq!(events, [""; 0]);
+}
+
 /// Without the limit, queueing n requests in a chain would take quadratic time.
 #[test]
 fn the_search_for_a_circle_follows_at_most_256_requests() {

@@ -9,12 +9,13 @@
 //! | `holders wait for each other` | warn | a request begins to wait, and closes a circle that a search of 256 requests finds |
 //!
 //! The fields are `holder`, `key` (if it is text, a path or a common integer), `token` and `cause`. A circle is one of
-//! holders: if tasks share a holder, the one that has a lease need not be the one that waits. There is no event for a
-//! grant, a renewal or a release in time.
+//! holders: if tasks share a holder, the one that has a lease need not be the one that waits. As that is common on
+//! one key, the search does not follow a request for a key that its own holder has. There is no event for a grant, a
+//! renewal or a release in time.
 
-use core::iter;
+use core::ptr;
 use core::time::Duration;
-use std::collections::HashSet;
+use std::collections::{HashMap, VecDeque};
 
 use tracing::{info, warn};
 
@@ -26,10 +27,10 @@ use crate::leases::common::error::Cause;
 use crate::leases::common::role::Role;
 use crate::leases::index::lease::Ending;
 use crate::leases::state::grant::{Apart, Grant};
-use crate::leases::state::holder::{HolderState, Tenure, Waits};
+use crate::leases::state::holder::{HolderState, Tenure};
 use crate::leases::state::leases::LeasesState;
 use crate::leases::state::roster::IfClaimed;
-use crate::sync::Lock;
+use crate::monitor::wait_graph::{Resource, deadlocks};
 use crate::sync::std_arc::Arc;
 use crate::table::events::ended::{Causes, EndCause, EndEvent};
 use crate::table::events::hub::Hub;
@@ -131,15 +132,13 @@ pub(crate) fn emit<K: Key>(tenure: &Tenure<K>, event: Event) {
 const SEARCH_MAX: usize = 256;
 
 impl<K: Key> HolderState<K> {
-    /// Returns a request of this holder by its id, if it waits for a plain lease.
+    /// Returns a request of this holder by its id, if it waits.
     fn waiter(&self, id: HolderId) -> Option<Tenure<K>> {
-        self.leases.tenure(id).filter(|it| {
-            it.is_asking() && it.role() == Role::Plain && it.holder.identity() == self.identity()
-        })
+        self.leases.tenure(id).filter(|it| it.is_asking() && it.holder.family() == self.family())
     }
 
     fn add_wait(&self, id: HolderId) {
-        let mut waits = self.waits.get_or_init(|| Lock::new(Waits::default())).lock();
+        let mut waits = self.waits().lock();
         waits.ids.push(id);
         if waits.ids.len() > waits.prune_at {
             let mut ids = waits.ids.clone();
@@ -166,7 +165,9 @@ impl<K: Key> HolderState<K> {
 pub(crate) fn deadlock<K: Key>(tenure: &Tenure<K>) {
     // Do not ask `tracing::enabled!` first. It is false if only a `log` logger listens, and a per-layer filter
     // applies its verdict to the thread's next event, which would be the application's.
-    if tenure.role() != Role::Plain {
+
+    // Of readers and writers, only those of a `KeyedRwLock` are counted. They all have one holder.
+    if tenure.role() != Role::Plain && tenure.counted().is_some() {
         return;
     }
     // First, so that of two requests that close a circle at once, at least one finds the other.
@@ -190,40 +191,95 @@ fn holder_in_index<K: Key>(leases: &LeasesState<K>, key: &K) -> Option<HolderId>
     Some(leases.occupant_of(key, hash, IfClaimed::Ignore)?.tenure.id())
 }
 
-/// Searches breadth first for a chain of requests from this one back to its holder.
-fn find_cycle<K: Key>(tenure: &Tenure<K>) -> Option<Vec<Tenure<K>>> {
-    let leases = &tenure.holder.leases;
-    // Each request, with the index of the one that waits for its holder.
-    let mut requests = vec![(tenure.clone(), None)];
-    let mut visited = HashSet::new();
-    let mut budget = SEARCH_MAX;
-    for at in 0.. {
-        let request = &requests.get(at)?.0;
-        let id = holder_in_index(leases, &request.key)
-            .or_else(|| leases.local()?.inspect(&request.key)?.holder);
-        // A request that was handed the key waits for nobody.
-        let Some(owner) =
-            id.filter(|id| *id != request.id()).and_then(|id| leases.plain_by_id(id, &request.key))
-        else {
-            continue;
-        };
-        if owner.holder.identity() == tenure.holder.identity() {
-            // Tasks that share a holder often wait for each other.
-            if at == 0 {
-                return None;
-            }
-            let chain = iter::successors(Some(at), |at| requests[*at].1);
-            let mut cycle: Vec<_> = chain.map(|at| requests[at].0.clone()).collect();
-            cycle.reverse();
-            return Some(cycle);
-        }
-        if visited.insert(owner.holder.identity()) {
-            let ids = owner.holder.root().newest_waits(budget);
-            budget -= ids.len();
-            requests.extend(
-                ids.into_iter().filter_map(|id| Some((owner.holder.waiter(id)?, Some(at)))),
-            );
-        }
+/// Returns the ids of the requests that have the key for which a request waits, or `None` if a permit has more than `limit`.
+fn owner_ids<K: Key>(request: &Tenure<K>, limit: usize) -> Option<Vec<HolderId>> {
+    let leases = &request.holder.leases;
+    if request.role() != Role::Plain {
+        let ids = request.holder.backend().holders(request, limit + 1);
+        return (ids.len() <= limit || !is_permit(request)).then_some(ids);
     }
-    None
+    let id = holder_in_index(leases, &request.key)
+        .or_else(|| leases.local()?.inspect(&request.key)?.holder);
+    Some(vec![id?])
+}
+
+fn is_permit<K: Key>(tenure: &Tenure<K>) -> bool {
+    matches!(tenure.role(), Role::Permit(_))
+}
+
+/// Searches breadth first for a deadlock that leads from this request back to its holder. Returns its requests.
+fn find_cycle<K: Key>(tenure: &Tenure<K>) -> Option<Vec<Tenure<K>>> {
+    // 1. Collect the waits that this one depends on. Its holder has the number 0, and no other wait.
+    let mut search = Search {
+        numbers: HashMap::from([(tenure.holder.family(), Some(0))]),
+        requests: VecDeque::from([(tenure.clone(), 0)]),
+        requests_left: SEARCH_MAX,
+        owners_left: SEARCH_MAX,
+    };
+    let mut resources = Vec::new();
+    while let Some((request, waiter)) = search.requests.pop_front() {
+        resources.extend(search.resource(request, waiter));
+    }
+
+    // 2. Usually, none leads back.
+    resources.iter().find(|resource| resource.holders[0] == 0)?;
+
+    // 3. A permit on the way may still come from another of its holders.
+    let cycles = deadlocks(search.numbers.len(), &resources);
+    let cycle = cycles.first().filter(|cycle| cycle[0].0 == 0)?;
+    Some(cycle.iter().map(|&(_, request)| request.clone()).collect())
+}
+
+/// The state of [`find_cycle`].
+struct Search<K: Key> {
+    /// The holders that were found, by family. Only those that wait have a number.
+    numbers: HashMap<usize, Option<usize>>,
+    /// The requests that are still to be followed, each with the number of its holder.
+    requests: VecDeque<(Tenure<K>, usize)>,
+    requests_left: usize,
+    /// How many more holders may be looked up, beyond the first of each key.
+    owners_left: usize,
+}
+
+impl<K: Key> Search<K> {
+    /// Returns what a request waits for, unless no other waiting holder keeps it from its key.
+    fn resource(&mut self, request: Tenure<K>, waiter: usize) -> Option<Resource<Tenure<K>>> {
+        let needs_one = is_permit(&request);
+        let ids = owner_ids(&request, self.owners_left + 1)?;
+        self.owners_left = self.owners_left.saturating_sub(ids.len().saturating_sub(1));
+        let mut holders = Vec::new();
+        for id in ids {
+            // The id may have been reused since it was read.
+            let owner = request.holder.leases.tenure(id).filter(|owner| {
+                ptr::eq(owner.holder.source(), request.holder.source())
+                    && is_permit(owner) == needs_one
+                    && owner.key == request.key
+            });
+            match owner.and_then(|owner| self.visit(&owner.holder)) {
+                // Tasks that share a holder often wait for each other. Or the request was handed the key.
+                Some(holder) if holder == waiter => return None,
+                Some(holder) => holders.push(holder),
+                // A holder that can run will return its permit.
+                None if needs_one => return None,
+                None => {}
+            }
+        }
+        holders.sort_unstable();
+        holders.dedup();
+        let waiters = vec![waiter];
+        (!holders.is_empty()).then_some(Resource { key: request, needs_one, holders, waiters })
+    }
+
+    /// Returns the number of a holder, if it waits. The first visit adds its requests.
+    fn visit(&mut self, holder: &Arc<HolderState<K>>) -> Option<usize> {
+        let number = self.numbers.len();
+        *self.numbers.entry(holder.family()).or_insert_with(|| {
+            let ids = holder.root().newest_waits(self.requests_left);
+            self.requests_left -= ids.len();
+            let known = self.requests.len();
+            let requests = ids.into_iter().filter_map(|id| holder.waiter(id));
+            self.requests.extend(requests.map(|request| (request, number)));
+            (self.requests.len() > known).then_some(number)
+        })
+    }
 }
