@@ -1,42 +1,55 @@
+-- Returns whether a logical subscription writes to a table. NULL: the administrator has hidden that even from the owner.
+CREATE OR REPLACE FUNCTION {schema}.is_replicated(of_table regclass) RETURNS boolean
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $leasehold$
+BEGIN
+    IF NOT has_table_privilege('pg_subscription_rel', 'SELECT') THEN
+        RETURN NULL;
+    END IF;
+    RETURN EXISTS (SELECT FROM pg_subscription_rel s WHERE s.srrelid = of_table);
+END
+$leasehold$;
+
 -- Deletes what has not been used for an hour, and the refunds that no item can get. Returns whether there is more.
+--
+-- Only the publisher sweeps a replicated table. A subscriber skips the update of a row that it lacks, and would miss a grant.
 CREATE OR REPLACE FUNCTION {schema}.sweep() RETURNS boolean LANGUAGE plpgsql {by_index} AS $leasehold$
 DECLARE
     deleted bigint;
 BEGIN
-    DELETE FROM {schema}.waiter WHERE ctid = ANY (ARRAY (
+    DELETE FROM {schema}.waiter WHERE {schema}.is_replicated('{schema}.waiter') IS NOT TRUE AND ctid = ANY (ARRAY (
         SELECT w.ctid FROM {schema}.waiter w WHERE w.expires < clock_timestamp() - interval '1 hour'
             LIMIT 1000 FOR UPDATE SKIP LOCKED
     ));
-    DELETE FROM {schema}.idle WHERE ctid = ANY (ARRAY (
+    DELETE FROM {schema}.idle WHERE {schema}.is_replicated('{schema}.idle') IS NOT TRUE AND ctid = ANY (ARRAY (
         SELECT w.ctid FROM {schema}.idle w WHERE w.expires < clock_timestamp() - interval '1 hour'
             LIMIT 1000 FOR UPDATE SKIP LOCKED
     ));
-    DELETE FROM {schema}.lapsed_claim WHERE ctid = ANY (ARRAY (
+    DELETE FROM {schema}.lapsed_claim WHERE {schema}.is_replicated('{schema}.lapsed_claim') IS NOT TRUE AND ctid = ANY (ARRAY (
         SELECT l.ctid FROM {schema}.lapsed_claim l WHERE CASE WHEN l.noticed < clock_timestamp() - interval '1 hour' THEN (
             SELECT i.claim FROM {schema}.item i
                 WHERE i.claim BETWEEN {schema}.process_bound(l.claim, '0') AND {schema}.process_bound(l.claim, 'f') LIMIT 1
         ) IS NULL END LIMIT 1000 FOR UPDATE SKIP LOCKED
     ));
-    DELETE FROM {schema}.pending_refund WHERE ctid = ANY (ARRAY (
+    DELETE FROM {schema}.pending_refund WHERE {schema}.is_replicated('{schema}.pending_refund') IS NOT TRUE AND ctid = ANY (ARRAY (
         SELECT r.ctid FROM {schema}.pending_refund r WHERE r.token IS DISTINCT FROM (
             SELECT i.token FROM {schema}.item i WHERE i.key = ANY (ARRAY[r.key]) AND i.space = r.space ORDER BY i.key
         ) LIMIT 1000 FOR UPDATE SKIP LOCKED
     ));
-    DELETE FROM {schema}.lease_request WHERE ctid = ANY (ARRAY (
+    DELETE FROM {schema}.lease_request WHERE {schema}.is_replicated('{schema}.lease_request') IS NOT TRUE AND ctid = ANY (ARRAY (
         SELECT r.ctid FROM {schema}.lease_request r WHERE (SELECT w.id FROM {schema}.waiter w WHERE w.id = r.id) IS NULL
             LIMIT 1000 FOR UPDATE SKIP LOCKED
     ));
-    DELETE FROM {schema}.lease_slot_request WHERE ctid = ANY (ARRAY (
+    DELETE FROM {schema}.lease_slot_request WHERE {schema}.is_replicated('{schema}.lease_slot_request') IS NOT TRUE AND ctid = ANY (ARRAY (
         SELECT s.ctid FROM {schema}.lease_slot_request s WHERE (SELECT w.id FROM {schema}.waiter w WHERE w.id = s.id) IS NULL
             LIMIT 1000 FOR UPDATE SKIP LOCKED
     ));
     WITH swept AS (
-        DELETE FROM {schema}.lease WHERE ctid = ANY (ARRAY (
+        DELETE FROM {schema}.lease WHERE {schema}.is_replicated('{schema}.lease') IS NOT TRUE AND ctid = ANY (ARRAY (
             SELECT l.ctid FROM {schema}.lease l WHERE l.expires < clock_timestamp() - interval '1 hour'
                 LIMIT 1000 FOR UPDATE SKIP LOCKED
         )) RETURNING key, space
     ), swept_values AS (
-        DELETE FROM {schema}.lease_value WHERE ctid = ANY (ARRAY (
+        DELETE FROM {schema}.lease_value WHERE {schema}.is_replicated('{schema}.lease_value') IS NOT TRUE AND ctid = ANY (ARRAY (
             SELECT (SELECT v.ctid FROM {schema}.lease_value v WHERE v.key = s.key AND v.space = s.space) FROM swept s))
     )
     SELECT count(*) INTO deleted FROM swept;

@@ -7,7 +7,7 @@ WITH turn AS (
     SELECT page, tids FROM generate_series({start}, {end} - 1) page, LATERAL (SELECT ARRAY (
         -- IS TRUE rules out indexes and joins. OFFSET 0 keeps the planner from running this once per use of `tids`.
         SELECT r.ctid FROM {schema}.{table} r WHERE {is_in_page} AND ({is_unused}) IS TRUE FOR UPDATE SKIP LOCKED
-    ) AS tids OFFSET 0) unused WHERE (TABLE turn) AND cardinality(tids) > 0 LIMIT {max_written}
+    ) AS tids OFFSET 0) unused WHERE (TABLE turn) AND {is_own} AND cardinality(tids) > 0 LIMIT {max_written}
 ), swept AS (
     DELETE FROM {schema}.{table} t WHERE t.ctid = ANY (ARRAY (SELECT unnest(tids) FROM found LIMIT {max_rows}))
         RETURNING t.ctid AS tid, t.*
