@@ -1,4 +1,4 @@
-//! Items as JSON, and the check that a pushed item can be read back.
+//! Items as JSON, and the check that a pushed item can be read back. No error quotes an item, as it may hold secrets.
 
 use std::sync::Arc;
 
@@ -9,9 +9,44 @@ use serde_json::Error;
 use super::error::PushError;
 use super::payload::{Decode, IntoItem, decode_safely};
 
+/// How the messages of serde's own errors begin.
+const KINDS: [&str; 7] = [
+    "invalid type",
+    "invalid value",
+    "invalid length",
+    "unknown variant",
+    "unknown field",
+    "missing field",
+    "duplicate field",
+];
+
+/// Says why a text is not a `T`, by the kind of the error and its position.
+fn describe<T: DeserializeOwned>(error: &Error, text: &str) -> String {
+    let message = error.to_string();
+    if !error.is_data() {
+        // The parser's messages are constants, with a position.
+        return message;
+    }
+    // A type can put anything into a message, so no part of it is copied.
+    let kind = KINDS.into_iter().find(|kind| message.starts_with(kind)).unwrap_or("custom error");
+    let (line, column) = match error.line() {
+        0 => stopping_point::<T>(text.as_bytes()),
+        line => (line, error.column()),
+    };
+    format!("{kind} at line {line} column {column}")
+}
+
+/// Returns the line and column at which decoding stops. An error lacks them if a type raises it after reading a value.
+fn stopping_point<T: DeserializeOwned>(text: &[u8]) -> (usize, usize) {
+    let mut unread = text;
+    drop(serde_json::from_reader::<_, T>(&mut unread));
+    let lines = text[..text.len() - unread.len()].split(|byte| *byte == b'\n');
+    (lines.clone().count(), lines.map(<[u8]>::len).next_back().unwrap_or(0))
+}
+
 pub(super) fn decode<T: DeserializeOwned>(text: &Arc<str>) -> Result<Arc<T>, String> {
     let item = serde_json::from_str(text).map(Arc::new);
-    item.map_err(|error| format!("the item cannot be decoded: {error}"))
+    item.map_err(|error| format!("the item cannot be decoded: {}", describe::<T>(&error, text)))
 }
 
 impl<T: Serialize> IntoItem<T> for T {
@@ -34,7 +69,8 @@ impl<T: Serialize> IntoItem<T> for T {
 }
 
 fn unserializable(error: Error) -> PushError {
-    PushError::Invalid(format!("the item cannot be serialized: {error}"))
+    let reason = if error.is_data() { "custom error".into() } else { error.to_string() };
+    PushError::Invalid(format!("the item cannot be serialized: {reason}"))
 }
 
 /// Counts the values that JSON stores as null although they are something else.

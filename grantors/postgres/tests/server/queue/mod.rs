@@ -14,6 +14,7 @@ mod payloads;
 mod postgres;
 mod repeats;
 mod reports;
+mod secrets;
 mod serializable;
 mod single;
 mod transactions;
