@@ -266,6 +266,10 @@ pub(crate) fn server_reason(code: &str, message: &str) -> String {
     let message = match code {
         // The server's message quotes the character, which may be part of an item.
         "22P05" | "22021" => "a text has a character that the database's encoding lacks",
+        // The server's message is about the form of our statement: see `primary_keys`.
+        "42P10" | "42803" => {
+            "a table of leasehold has no primary key: wait for the restore to end, or add the key again"
+        }
         _ => message,
     };
     format!("{message} ({code})")

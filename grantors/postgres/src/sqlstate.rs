@@ -96,6 +96,8 @@ impl Class {
             ("28" | "3D", _) | (_, "42501") => Self::Denied,
             // Invalid schema name; undefined_table, undefined_function.
             ("3F", _) | (_, "42P01" | "42883") => Self::Missing,
+            // A primary key is missing until a restore has ended: see `primary_keys`.
+            (_, "42P10" | "42803") => Self::Transient,
             // Data exception, integrity constraint, syntax error, program limit; this crate's own codes, and a
             // trigger's RAISE.
             ("22" | "23" | "42" | "54" | "LH", _) | (_, "P0001") => Self::Invalid,
@@ -113,7 +115,7 @@ fn outages_are_told_from_the_faults_of_a_statement() {
     for (class, codes) in [
         (Class::Disconnected, "08006 08P01 57P01 57P02 57P03 57P04 57P05 25P03 25P04 40003"),
         (Class::Unusable, "25006 25P02 0A000 20000 26000 42P05"),
-        (Class::Transient, "57014 40001 40P01 55000 55P03 58030 XX000 ZZ999"),
+        (Class::Transient, "57014 40001 40P01 42803 42P10 55000 55P03 58030 XX000 ZZ999"),
         (Class::Exhausted, "53100 53200 53300"),
         (Class::Denied, "28000 28P01 3D000 42501"),
         (Class::Missing, "3F000 42P01 42883"),

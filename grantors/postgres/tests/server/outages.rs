@@ -7,11 +7,12 @@ use leasehold::leadership::Election;
 use leasehold::registry::Registry;
 use leasehold::shards::Shards;
 use leasehold::{AcquireError, Unreachable};
+use leasehold_postgres::claims::PushOptions;
 use leasehold_postgres::connect;
 use tokio::time::{sleep, timeout};
 
 use crate::logged;
-use crate::support::{DEADLINE, LONG, PASSWORD, Server, client, eventually, server, until};
+use crate::support::{DEADLINE, LONG, PASSWORD, Server, client, eventually, renew, server, until};
 
 const PROMISE: Duration = Duration::from_secs(2);
 
@@ -176,4 +177,104 @@ async fn a_short_lived_client_sweeps_old_rows() {
         })
         .await;
     }
+}
+
+/// Returns how often a client has logged that a primary key is missing.
+fn missing_keys() -> usize {
+    logged::lines().iter().filter(|line| line.contains("has no primary key")).count()
+}
+
+#[tokio::test]
+async fn no_lease_or_permit_is_granted_while_a_restore_has_dropped_the_primary_key() {
+    let admin = client(&server().database("keyless_leases", "").await).await;
+    let url = server().url().replace("/postgres?", "/keyless_leases?");
+    let timing = Timing::new(LONG).unwrap().with_attempts(3, Duration::from_secs(2)).unwrap();
+    let leases = connect(&url).migrate().timing(timing).await.unwrap();
+    let ann = leases.holder("ann", LONG);
+    // These leave rows, and plans in the session.
+    for _ in 0..8 {
+        drop(ann.acquire("used").await.unwrap());
+        drop(ann.permit("used", 1).await.unwrap());
+    }
+    let _kept = ann.acquire("kept").await.unwrap();
+    until(&admin, "SELECT FROM leasehold.lease HAVING count(id) = 1").await;
+
+    admin.batch_execute("ALTER TABLE leasehold.lease DROP CONSTRAINT lease_pkey").await.unwrap();
+    for key in ["new", "used"] {
+        for (kind, suffix) in [("ask", ""), ("permit", "/gate"), ("shared", "/gate")] {
+            let key = if suffix.is_empty() { key.into() } else { format!("{kind}/{key}{suffix}") };
+            let ask = format!(
+                "SELECT leasehold.exchange('', 1, 1000000, 0, '{{{kind}}}', '{{{key}}}', ARRAY[md5('')], '{{bob}}', \
+                 '{{f}}', '{{f}}', '{{1}}', NULL)"
+            );
+            assert!(admin.batch_execute(&ask).await.is_err(), "{key} was granted");
+        }
+    }
+    let restore = async {
+        let before = missing_keys();
+        eventually("the warning", async || missing_keys() > before).await;
+        renew(&admin, "kept").await;
+        let held = admin.query_one("SELECT count(id) FROM leasehold.lease", &[]).await.unwrap();
+        assert_eq!(held.get::<_, i64>(0), 1);
+        // Its name does not matter.
+        let add = "ALTER TABLE leasehold.lease ADD CONSTRAINT restored PRIMARY KEY (key, space)";
+        admin.batch_execute(add).await.unwrap();
+    };
+    let all = async {
+        tokio::join!(restore, ann.acquire("new"), ann.acquire("used"), ann.permit("used", 1))
+    };
+    let ((), new, used, permit) = timeout(DEADLINE, all).await.unwrap();
+    drop((new.unwrap(), used.unwrap(), permit.unwrap()));
+}
+
+#[tokio::test]
+async fn no_job_is_pushed_or_claimed_while_a_restore_has_dropped_the_primary_key() {
+    let url = server().database("keyless_jobs", "").await;
+    let admin = client(&url).await;
+    let timing = Timing::new(LONG).unwrap().with_attempts(3, Duration::from_secs(2)).unwrap();
+    let jobs = connect(&url).migrate().timing(timing).claims().await.unwrap();
+    let ann = jobs.worker("ann", LONG);
+    // These leave plans in the sessions.
+    for _ in 0..8 {
+        jobs.push("stored", "").await.unwrap();
+        ann.next().await.unwrap().finish().await.unwrap();
+    }
+    jobs.push("stored", "").await.unwrap();
+
+    admin.batch_execute("ALTER TABLE leasehold.item DROP CONSTRAINT item_pkey").await.unwrap();
+    for key in ["new", "stored"] {
+        for options in [PushOptions::new(), PushOptions::new().rerun()] {
+            let error = jobs.push_with(key, "", options).await.unwrap_err().to_string();
+            assert!(error.contains("has no primary key"), "{error}");
+        }
+    }
+    // One job fills the request of a backlog, and two do not.
+    for size in [1, 2] {
+        let claim = format!(
+            "SELECT leasehold.exchange_items('', 1, 1000000, '{{}}', '{{}}', '{{}}', '{{}}', '{{bob}}', '{{{size}}}', \
+             repeat('0', 22), NULL, 1000, false, false, false)"
+        );
+        assert!(admin.batch_execute(&claim).await.is_err(), "a job was claimed");
+    }
+    let restore = async {
+        let is_warning = |line: &String| line.contains("job queue") && line.contains("no primary");
+        eventually("the warning", async || logged::lines().iter().any(is_warning)).await;
+        let claims = admin.query_one("SELECT count(claim) FROM leasehold.item", &[]).await.unwrap();
+        assert_eq!(claims.get::<_, i64>(0), 0);
+        let add = "ALTER TABLE leasehold.item ADD CONSTRAINT restored PRIMARY KEY (key, space)";
+        admin.batch_execute(add).await.unwrap();
+    };
+    let ((), job) = tokio::join!(restore, ann.next().timeout(DEADLINE));
+    let job = job.unwrap();
+    assert_eq!((job.key(), job.attempt()), ("stored", 1));
+    jobs.push("new", "").await.unwrap();
+}
+
+/// Without a target, the clause accepts a duplicate whenever its index is missing.
+#[test]
+fn every_insertion_names_the_columns_that_must_be_unique() {
+    let sql = leasehold_postgres::sql("leasehold");
+    let code = sql.lines().filter(|line| !line.trim_start().starts_with("--"));
+    let is_vague = |line: &&str| line.contains("ON CONFLICT") && !line.contains("ON CONFLICT (");
+    assert_eq!(code.filter(is_vague).collect::<Vec<_>>(), [""; 0]);
 }

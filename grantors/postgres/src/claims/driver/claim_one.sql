@@ -12,7 +12,7 @@ WITH c AS MATERIALIZED (
 UPDATE {schema}.item i SET
     claim = $3::text::uuid, holder = convert_from($4, 'UTF8'), attempts = 1, token = {schema}.next_token(i.token),
     due = clock_timestamp() + $5::bigint * interval '1 microsecond'
-    FROM c WHERE i.ctid = c.place AND i.attempts = 0 AND getdatabaseencoding() = 'UTF8'
+    FROM c WHERE i.ctid = c.place AND i.attempts = 0 AND getdatabaseencoding() = 'UTF8' AND {item_has_key}
         AND octet_length(i.key) + octet_length(i.item) + coalesce(octet_length(i.last_error), 0) <= $6::bigint
         AND NOT EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = $1) AND pg_try_advisory_xact_lock($2::bigint)
     RETURNING text 'granted', 1, (date_part('epoch', greatest(c.due, 'epoch')) * 1000000)::bigint,

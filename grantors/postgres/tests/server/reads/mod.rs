@@ -103,9 +103,8 @@ async fn open<const N: usize>(database: &str) -> [Session; N] {
     }
     for session in &sessions {
         for (name, sql) in PREPARED {
-            session
-                .run(&format!("PREPARE {name} AS {}", sql.replace("{schema}", "leasehold")))
-                .await;
+            let sql = sql.replace("{schema}", "leasehold").replace("{item_has_key}", "true");
+            session.run(&format!("PREPARE {name} AS {sql}")).await;
         }
     }
     sessions
