@@ -6,6 +6,27 @@ use std::fmt;
 use leasehold::{Lost, Token};
 
 use crate::error::reason;
+#[cfg(feature = "sqlx")]
+use crate::error::server_reason;
+
+/// Returns whether an error with this SQLSTATE can quote an item: a data exception, or the row that violates a constraint.
+fn may_quote_item(code: &str) -> bool {
+    code.starts_with("22") || code.starts_with("23")
+}
+
+/// Returns the driver's error as a source, unless a report of the whole chain could then show an item.
+fn as_source(error: &tokio_postgres::Error) -> Option<&(dyn Error + 'static)> {
+    let may_quote = error.code().is_some_and(|code| may_quote_item(code.code()));
+    (!may_quote).then_some(error as _)
+}
+
+/// Returns a text to show instead of an error of sqlx, if that can quote an item.
+#[cfg(feature = "sqlx")]
+fn redacted(error: &sqlx::Error) -> Option<String> {
+    let error = error.as_database_error()?;
+    let code = error.code().filter(|code| may_quote_item(code))?;
+    Some(server_reason(&code, error.message()))
+}
 
 /// Why a call has no rows.
 pub(crate) enum CallError {
@@ -17,7 +38,8 @@ pub(crate) enum CallError {
 }
 
 /// Why an item was not pushed.
-#[derive(Debug)]
+///
+/// `Display`, `Debug` and `source` never show the item. The driver's error inside a variant has the server's full report.
 #[non_exhaustive]
 pub enum PushError {
     /// The queue has an item with this key, which is not finished yet.
@@ -37,6 +59,23 @@ pub enum PushError {
     Sqlx(sqlx::Error),
 }
 
+impl fmt::Debug for PushError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Exists => f.write_str("Exists"),
+            Self::Buried => f.write_str("Buried"),
+            Self::Unanswered => f.write_str("Unanswered"),
+            Self::Database(error) => f.debug_tuple("Database").field(&reason(error)).finish(),
+            Self::Invalid(reason) => f.debug_tuple("Invalid").field(reason).finish(),
+            #[cfg(feature = "sqlx")]
+            Self::Sqlx(error) => match redacted(error) {
+                Some(reason) => f.debug_tuple("Sqlx").field(&reason).finish(),
+                None => f.debug_tuple("Sqlx").field(error).finish(),
+            },
+        }
+    }
+}
+
 impl fmt::Display for PushError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -52,7 +91,9 @@ impl fmt::Display for PushError {
             Self::Database(error) => write!(f, "PostgreSQL rejected the item: {}", reason(error)),
             Self::Invalid(reason) => f.write_str(reason),
             #[cfg(feature = "sqlx")]
-            Self::Sqlx(error) => write!(f, "the push failed: {error}"),
+            Self::Sqlx(error) => {
+                write!(f, "the push failed: {}", redacted(error).unwrap_or_else(|| error.to_string()))
+            }
         }
     }
 }
@@ -60,9 +101,9 @@ impl fmt::Display for PushError {
 impl Error for PushError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
-            Self::Database(error) => Some(error),
+            Self::Database(error) => as_source(error),
             #[cfg(feature = "sqlx")]
-            Self::Sqlx(error) => Some(error),
+            Self::Sqlx(error) if redacted(error).is_none() => Some(error),
             _ => None,
         }
     }
@@ -78,13 +119,21 @@ impl From<CallError> for PushError {
 }
 
 /// Why the queue could not be read or changed.
-#[derive(Debug)]
 #[non_exhaustive]
 pub enum QueueError {
     /// There was no answer. A change may have been made all the same.
     Unanswered,
     /// The database refuses the statement.
     Database(tokio_postgres::Error),
+}
+
+impl fmt::Debug for QueueError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unanswered => f.write_str("Unanswered"),
+            Self::Database(error) => f.debug_tuple("Database").field(&reason(error)).finish(),
+        }
+    }
 }
 
 impl fmt::Display for QueueError {
@@ -103,7 +152,7 @@ impl fmt::Display for QueueError {
 impl Error for QueueError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
-            Self::Database(error) => Some(error),
+            Self::Database(error) => as_source(error),
             Self::Unanswered => None,
         }
     }

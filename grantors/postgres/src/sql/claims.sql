@@ -44,7 +44,7 @@ BEGIN
                 SELECT o.space, o.token, id, o.key FROM {schema}.item o
                     WHERE o.key = ANY (ARRAY[lapsed.key]) AND o.space = lapsed.space AND o.attempts >= lapsed.attempts
                         AND o.claim IS NOT NULL ORDER BY o.key
-                ON CONFLICT DO NOTHING;
+                ON CONFLICT (space, token, claim) DO NOTHING;
         END IF;
     END IF;
 END
@@ -220,7 +220,7 @@ BEGIN
             END IF;
             IF ready.claim IS NOT NULL THEN
                 INSERT INTO {schema}.lapsed_claim SELECT i.claim, i.space, i.key, i.attempts, i.token FROM {schema}.item i
-                    WHERE i.ctid = ready.place ON CONFLICT DO NOTHING;
+                    WHERE i.ctid = ready.place ON CONFLICT (claim) DO NOTHING;
             END IF;
             IF ready.fault IS NOT NULL THEN
                 -- An unreadable key is replaced, so that clients can list and remove the item.
@@ -280,7 +280,7 @@ BEGIN
             holder = names[c.n], token = {schema}.next_token(i.token), attempts = i.attempts + 1,
             due = clock_timestamp() + promise
             FROM unnest(places, requests, dues, deferred) WITH ORDINALITY AS c (place, n, due, size, counter)
-            WHERE i.ctid = c.place
+            WHERE i.ctid = c.place AND {item_has_key}
             RETURNING text 'granted', c.n, (date_part('epoch', greatest(c.due, 'epoch')) * 1000000)::bigint,
                 i.claim, i.token, i.attempts, c.size,
                 CASE WHEN c.size IS NULL THEN i.key END, CASE WHEN c.size IS NULL THEN i.item END,
@@ -354,7 +354,7 @@ BEGIN
             WHEN nextval('{schema}.token') > greatest(i.token, date_part('epoch', clock_timestamp()) * 1000000 - 10000)
             THEN currval('{schema}.token') ELSE {schema}.next_token(i.token)
         END
-        FROM generate_series(1, total) counter WHERE i.ctid = places[counter]
+        FROM generate_series(1, total) counter WHERE i.ctid = places[counter] AND {item_has_key}
         RETURNING text 'granted', width_bucket(counter, firsts),
             (date_part('epoch', greatest(dues[counter], 'epoch')) * 1000000)::bigint,
             i.claim, i.token, 1, NULL::bigint, i.key, i.item, i.last_error;
@@ -454,9 +454,10 @@ BEGIN
     END IF;
     IF is_drained AND waits THEN
         -- Most polls of an idle client must write nothing, and even a conflict would lock the row.
-        INSERT INTO {schema}.idle SELECT client, of_space, clock_timestamp() + promise WHERE NOT EXISTS (
+        -- The conflict target is an expression because a plain `id` is also a variable.
+        INSERT INTO {schema}.idle AS own SELECT client, of_space, clock_timestamp() + promise WHERE NOT EXISTS (
             SELECT FROM {schema}.idle w WHERE w.id = client AND w.expires >= clock_timestamp() + promise * 0.75
-        ) ON CONFLICT ON CONSTRAINT idle_pkey DO UPDATE SET expires = excluded.expires;
+        ) ON CONFLICT ((own.id)) DO UPDATE SET expires = excluded.expires;
         RETURN;
     END IF;
     IF was_waiting THEN

@@ -163,7 +163,7 @@ BEGIN
     INSERT INTO {schema}.item (key, space, item, priority, due, max_attempts)
         SELECT new_key, queue, new_item, try_push.priority, clock_timestamp() + delay, try_push.max_attempts
             WHERE NOT EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = queue COLLATE "C" AND f.key = new_key COLLATE "C")
-        ON CONFLICT ON CONSTRAINT item_pkey DO NOTHING;
+        ON CONFLICT (key, space) DO NOTHING;
     IF FOUND THEN
         PERFORM {schema}.wake(queue);
         RETURN 'pushed';
@@ -178,7 +178,7 @@ BEGIN
             PERFORM set_config('lock_timeout', '10ms', true);
             INSERT INTO {schema}.item AS i (key, space, item, priority, due, max_attempts)
                 VALUES (new_key, queue, '', 0, now(), 0)
-                ON CONFLICT ON CONSTRAINT item_pkey DO UPDATE SET due = i.due WHERE i.due = 'infinity'
+                ON CONFLICT (key, space) DO UPDATE SET due = i.due WHERE i.due = 'infinity'
                 RETURNING i.due = 'infinity' INTO is_buried;
             RAISE SQLSTATE 'LH000';
         EXCEPTION WHEN SQLSTATE 'LH000' OR lock_not_available OR deadlock_detected OR serialization_failure THEN
@@ -239,7 +239,7 @@ BEGIN
         INSERT INTO {schema}.item (key, space, item, priority, due, max_attempts)
             SELECT of_key, queue, later.item, later.priority, later.due, later.max_attempts WHERE (
                 SELECT i.key FROM {schema}.item i WHERE i.key = ANY (ARRAY[of_key]) AND i.space = queue ORDER BY i.key
-            ) IS NULL ON CONFLICT DO NOTHING;
+            ) IS NULL ON CONFLICT (key, space) DO NOTHING;
     END IF;
     IF FOUND THEN
         DELETE FROM {schema}.follow_up f WHERE f.space = queue AND f.key = of_key;
@@ -259,7 +259,7 @@ DECLARE
     users_timeout text;
     is_replaced boolean := false;
 BEGIN
-    PERFORM {schema}.check_push(queue, new_key, new_item, delay), {schema}.durable();
+    PERFORM {schema}.check_push(queue, new_key, new_item, delay), {schema}.durable() WHERE {item_has_key};
     INSERT INTO {schema}.follow_up AS f (space, key, item, priority, due, max_attempts)
         VALUES (queue, new_key, new_item, rerun.priority, clock_timestamp() + delay, rerun.max_attempts)
         ON CONFLICT (space, key) DO UPDATE SET
@@ -450,7 +450,7 @@ CREATE OR REPLACE FUNCTION {schema}.bury_lost(of_space text) RETURNS void LANGUA
             FOR UPDATE SKIP LOCKED
     ), noted AS (
         INSERT INTO {schema}.lapsed_claim SELECT l.claim, of_space, l.key, l.attempts, l.token FROM lapsed l
-            ON CONFLICT DO NOTHING
+            ON CONFLICT (claim) DO NOTHING
     )
     UPDATE {schema}.item SET claim = NULL, due = 'infinity', last_error = {schema}.lost(holder)
         WHERE ctid = ANY (ARRAY (SELECT l.place FROM lapsed l))
@@ -564,7 +564,7 @@ BEGIN
             END ORDER BY i.key FOR UPDATE SKIP LOCKED;
         IF FOUND THEN
             INSERT INTO {schema}.lapsed_claim SELECT i.claim, i.space, i.key, i.attempts, i.token FROM {schema}.item i
-                WHERE i.ctid = place ON CONFLICT DO NOTHING;
+                WHERE i.ctid = place ON CONFLICT (claim) DO NOTHING;
         ELSE
             SELECT i.ctid INTO place FROM {schema}.item i
                 WHERE i.key = ANY (ARRAY[of_key COLLATE "C"]) AND i.space = queue COLLATE "C" AND i.due = 'infinity'

@@ -127,7 +127,7 @@ async fn an_item_that_does_not_decode_is_buried_with_the_reason() {
     assert_eq!(*job.item(), ("a\0b".into(), 7));
     let [dead] = pairs.buried().await.unwrap().try_into().unwrap();
     assert_eq!(dead.item, r#"["ann", 300]"#);
-    assert!(dead.last_error.unwrap().contains("integer `300`, expected u8"));
+    assert!(dead.last_error.unwrap().ends_with("invalid value at line 1 column 11"));
     assert!(logged::lines().iter().any(|line| line.contains(r#""typed" buries job "bad""#)));
 }
 
