@@ -21,6 +21,7 @@ use crate::planner::Planning;
 
 const NOT_COMMITTED: &str =
     "the handler returned Ok without committing the transaction of `finish_in`";
+const NOT_REPEATED: &str = "`finish_in` has removed the job, so it cannot repeat: fence the transaction with `guard` instead";
 const CLOSED_EARLY: &str = "the queue is closed: run `until_empty` before calling `close`";
 
 pub(super) struct Source<T>(pub(super) Worker<T>);
@@ -77,6 +78,20 @@ impl<T: Send + Sync + 'static> BackendClaim for Running<T> {
 
     fn may_be_finished(&self) -> bool {
         Lease::key(&self.claim).may_be_finished()
+    }
+
+    fn repeat_with(
+        self,
+        delay: Duration,
+        publish: Box<dyn FnOnce() + Send>,
+    ) -> Reply<Result<(), String>> {
+        if self.may_be_finished() {
+            // This fails unless the handler's transaction has committed.
+            let finished = self.finish_with(publish);
+            return Reply::new(async { finished.await.and(Err(NOT_REPEATED.into())) });
+        }
+        let repeated = self.claim.repeat_in(delay);
+        Reply::new(async { repeated.await.map(|()| publish()).map_err(|error| error.to_string()) })
     }
 
     fn requeue(self) -> Reply<Result<(), String>> {

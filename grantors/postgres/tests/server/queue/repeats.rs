@@ -1,31 +1,42 @@
-//! A job that repeats itself loses no update.
+//! The transactions of a handler that repeats its job.
 
+use std::sync::mpsc;
 use std::time::Duration;
 
-use leasehold_postgres::claims::{NextError, PushOptions};
+use leasehold::runner::Job;
+use leasehold_postgres::claims::JobExt;
 
 use crate::support::{LONG, server};
 
-const NOW: Duration = Duration::ZERO;
+type Error = Box<dyn std::error::Error + Send + Sync>;
 
 #[tokio::test]
-async fn a_repeat_starts_afresh_and_yields_to_a_rerun() {
+async fn a_guarded_job_repeats_and_one_that_its_transaction_has_finished_is_reported() {
     let jobs = server().connect(LONG).name_space("repeats").claims().await.unwrap();
-    let worker = jobs.worker("ann", LONG);
-    let next = || worker.next().timeout(NOW);
-    jobs.push_with("k", "first", PushOptions::new().max_attempts(2)).await.unwrap();
-    next().await.unwrap().retry_in(NOW, "failed").await.unwrap();
-    // The last attempt.
-    next().await.unwrap().repeat_in(NOW).await.unwrap();
-    let job = next().await.unwrap();
-    assert_eq!((&*job.item(), job.attempt(), job.last_error()), ("first", 1, None));
-
-    jobs.push_with("k", "update", PushOptions::new().rerun()).await.unwrap();
-    job.repeat_in(LONG).await.unwrap();
-    let job = next().await.unwrap();
-    assert_eq!(&*job.item(), "update");
-    job.repeat_in(Duration::MAX).await.unwrap();
-    assert_eq!(next().until_empty().await.unwrap_err(), NextError::TimedOut);
-    let metrics = jobs.metrics().await.unwrap();
-    assert_eq!((metrics.delayed, metrics.finished, metrics.retries), (1, 3, 1));
+    jobs.push("k", "").await.unwrap();
+    let (ran, runs) = mpsc::channel();
+    let (report, reports) = mpsc::channel();
+    let first = std::sync::Mutex::new(Some(()));
+    let runner = jobs.runner("ann", LONG).until_empty();
+    let runner = runner.on_failure(move |failure| _ = report.send(failure.to_string()));
+    let running = runner.spawn_tasks(tokio::spawn, move |job: Job<String>| {
+        ran.send(job.attempt()).unwrap();
+        let is_first = first.lock().unwrap().take().is_some();
+        async move {
+            job.repeat_in(Duration::ZERO);
+            let mut client = server().client().await;
+            let transaction = client.transaction().await?;
+            if is_first {
+                job.guard(&transaction).await?;
+            } else {
+                job.finish_in(&transaction).await?;
+            }
+            Ok::<(), Error>(transaction.commit().await?)
+        }
+    });
+    running.unwrap().await.unwrap();
+    assert_eq!(Vec::from_iter(runs.try_iter()), [1, 1]);
+    let [report] = Vec::from_iter(reports.try_iter()).try_into().unwrap();
+    assert!(report.contains("cannot repeat"), "{report}");
+    assert_eq!(jobs.stats().await.unwrap().buried, 0);
 }

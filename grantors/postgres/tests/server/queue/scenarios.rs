@@ -358,3 +358,56 @@ fn a_failed_attempt_that_a_rerun_replaces_counts_as_a_retry() {
     assert_eq!(drain(&jobs), [2]);
     assert_eq!(query(jobs.metrics()).retries, 1);
 }
+
+#[test]
+fn a_push_says_when_a_dead_letter_has_its_key() {
+    let (jobs, options) = open(1);
+    push(&jobs, options, [1]);
+    let push_again = || format!("{:?}", reply(jobs.push("1", 2)).unwrap_err());
+    assert!(push_again().starts_with("Exists"));
+    reply(jobs.worker("ann", LONG).next().wait().unwrap().retry_in(NOW, "failed")).unwrap();
+    assert!(push_again().starts_with("Buried"));
+}
+
+#[test]
+fn a_repeat_starts_afresh_and_yields_to_a_rerun() {
+    let (jobs, options) = open(2);
+    push(&jobs, options, [1]);
+    let me = jobs.worker("ann", LONG);
+    let next = || me.next().until_empty().timeout(NOW).wait();
+    reply(next().unwrap().retry_in(NOW, "failed")).unwrap();
+    // This is the last attempt.
+    reply(next().unwrap().repeat_in(NOW)).unwrap();
+    let job = next().unwrap();
+    assert_eq!((*job.item(), job.attempt(), job.last_error()), (1, 1, None));
+
+    reply(jobs.push_with("1", 2, options.rerun())).unwrap();
+    reply(job.repeat_in(LONG)).unwrap();
+    let job = next().unwrap();
+    assert_eq!(*job.item(), 2);
+    reply(job.repeat_in(Duration::MAX)).unwrap();
+    assert_eq!(next().unwrap_err(), NextError::TimedOut);
+    let metrics = query(jobs.metrics());
+    assert_eq!((metrics.delayed, metrics.finished, metrics.retries), (1, 3, 1));
+}
+
+#[test]
+fn a_periodic_handler_loses_no_update() {
+    let (jobs, options) = open(1);
+    push(&jobs, options, [1]);
+    let (publish, published) = std::sync::mpsc::channel();
+    let producer = jobs.clone();
+    let running = jobs.runner("ann", LONG).until_empty().spawn_threads(move |job: Job<u32>| {
+        let (publish, item) = (publish.clone(), *job.item());
+        job.on_finish(move || publish.send(item).unwrap());
+        if item == 1 {
+            reply(producer.push_with("1", 2, options.rerun())).unwrap();
+            job.repeat_in(LONG);
+        }
+        Ok::<(), String>(())
+    });
+    assert_eq!(running.unwrap().wait().unwrap().finished, 2);
+    let mut items = [(); 2].map(|()| published.recv_timeout(DEADLINE).unwrap());
+    items.sort_unstable();
+    assert_eq!(items, [1, 2]);
+}
