@@ -438,11 +438,13 @@ RETURNS boolean LANGUAGE sql IMMUTABLE AS
     $leasehold$ SELECT claim IS NULL AND due > at AND attempts >= 6 AND max_attempts = 20 $leasehold$;
 
 -- Applies what follows from ended claims: promotes follow-ups, and buries items that were lost in their last attempt.
+-- A logical subscriber gets these changes from its publisher. A duplicate key would stop the replication.
 CREATE OR REPLACE FUNCTION {schema}.bury_lost(of_space text) RETURNS void LANGUAGE sql AS $leasehold$
-    SELECT {schema}.settle(of_space);
+    SELECT {schema}.settle(of_space) WHERE {schema}.is_replicated('{schema}.item') IS NOT TRUE;
     WITH lapsed AS (
         SELECT i.ctid AS place, i.claim, i.key, i.attempts, i.token FROM {schema}.item i
             WHERE i.claim IS NOT NULL AND i.space = of_space AND i.due <= clock_timestamp()
+                AND {schema}.is_replicated('{schema}.item') IS NOT TRUE
                 AND CASE WHEN i.attempts >= i.max_attempts THEN NOT {schema}.is_batched(i.claim) AND (
                     -- `settle` may have skipped its refund.
                     SELECT r.claim FROM {schema}.pending_refund r WHERE r.space = i.space AND r.token = i.token LIMIT 1
