@@ -5,6 +5,7 @@ use std::hash::BuildHasher;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use tokio::task::JoinHandle;
 use tokio_postgres::types::Type;
 
 use super::driver::{Handle, Statement, Value};
@@ -17,8 +18,10 @@ const PATIENCE: Duration = Duration::from_secs(24 * 3_600);
 const BATCH_PATIENCE: Duration = Duration::from_secs(60);
 const MIN_DELAY: Duration = Duration::from_millis(100);
 const MAX_DELAY: Duration = Duration::from_secs(10);
-/// How long a key is remembered beyond the patience. Another process has probably finished it by then.
+/// How long an item is remembered after its last deferral. Another process has probably finished it by then.
 const MEMORY: Duration = Duration::from_secs(600);
+/// So many items are remembered for longer, as a slow worker takes longer to meet one again.
+const ALWAYS_REMEMBERED: usize = 10_000;
 
 pub(super) struct Deferral {
     pub(super) patience: Duration,
@@ -34,12 +37,15 @@ struct State {
     check_time: Duration,
     /// When the last check began that found no other items.
     drained_at: Option<Instant>,
+    /// That was the last check, and no request has started to repeat it.
+    is_drained: bool,
     /// How many items the last warning has reported.
     reported: usize,
 }
 
 struct Seen {
     first: Instant,
+    last: Instant,
     bytes: usize,
 }
 
@@ -65,17 +71,18 @@ impl Deferral {
     }
 
     /// Returns when to deliver an item again, and whether this is its first deferral; or `None` if it is to be buried.
-    pub(super) fn delay(&self, key: &str, text: &str) -> Option<(Duration, bool)> {
+    pub(super) fn delay(&self, key: &str, text: &str, now: Instant) -> Option<(Duration, bool)> {
         let mut state = self.state();
         let item = state.id(key, text);
         let seen = &mut state.seen;
-        if seen.len() == seen.capacity() {
-            seen.retain(|_, it| it.first.elapsed() < self.patience.saturating_add(MEMORY));
+        if seen.len() == seen.capacity() && seen.len() > ALWAYS_REMEMBERED {
+            seen.retain(|_, it| now - it.last < MEMORY);
             seen.reserve(seen.len());
         }
-        let now = Instant::now();
         let is_first = !seen.contains_key(&item);
-        let age = now - seen.entry(item).or_insert(Seen { first: now, bytes: text.len() }).first;
+        let entry = seen.entry(item).or_insert(Seen { first: now, last: now, bytes: text.len() });
+        entry.last = now;
+        let age = now - entry.first;
         if age >= self.patience {
             seen.remove(&item);
             return None;
@@ -102,16 +109,26 @@ impl Deferral {
         // The pause lets the caller ask again first, and leaves the call connection mostly to pushes.
         let pause = MIN_DELAY.max(state.check_time * 4);
         drop(state);
-        driver.spawn(self.clone().check(driver.clone(), pause));
+        let (deferral, handle) = (self.clone(), driver.clone());
+        driver.spawn(async move {
+            handle.sleep(pause).await;
+            deferral.clone().check(handle).await;
+            deferral.state().is_checking = false;
+        });
     }
 
-    async fn check(self: Arc<Self>, driver: Arc<Handle>, pause: Duration) {
-        driver.sleep(pause).await;
+    /// Starts a check at once if the last one has succeeded. That one came too early to count for a new request.
+    pub(super) fn check_again(self: &Arc<Self>, driver: &Arc<Handle>) -> Option<JoinHandle<()>> {
+        let was_drained = std::mem::take(&mut self.state().is_drained);
+        was_drained.then(|| driver.spawn(self.clone().check(driver.clone())))
+    }
+
+    async fn check(self: Arc<Self>, driver: Arc<Handle>) {
         let began = Instant::now();
         let left = self.count_if_alone(&driver).await;
         let mut state = self.state();
-        state.is_checking = false;
         state.check_time = began.elapsed();
+        state.is_drained = left.is_some();
         let Some(left) = left else { return };
         // The warning comes before the end of the batch, on which the program may exit.
         if std::mem::replace(&mut state.reported, left) != left {
@@ -120,16 +137,14 @@ impl Deferral {
                 format!("queue {space:?} ends a batch without {left} jobs that it cannot decode");
             warn_always(&warning, || ());
         }
-        state.drained_at = Some(began);
+        state.drained_at = state.drained_at.max(Some(began));
         drop(state);
         driver.interrupt();
     }
 
     /// Returns how many deferred items the queue has, if there are any, and a batch has no other items to wait for.
     async fn count_if_alone(&self, driver: &Handle) -> Option<usize> {
-        if driver.has_writes() {
-            return None;
-        }
+        let written = driver.written_if_idle()?;
         let (count, bytes) = {
             let seen = &self.state().seen;
             // The database's encoding may need more bytes than UTF-8.
@@ -144,10 +159,29 @@ impl Deferral {
         let statement =
             Statement { sql, values, planning: Planning::ByIndex, bytes, is_write: false };
         let rows = driver.call(statement).await.ok()?;
+        // A handler may have pushed a job behind the query, and finished its own ahead of it.
+        if driver.written_if_idle() != Some(written) {
+            return None;
+        }
         let state = self.state();
         for row in &rows {
             state.seen.get(&state.id(row.try_get(0).ok()?, row.try_get(1).ok()?))?;
         }
         Some(rows.len()).filter(|left| *left > 0)
     }
+}
+
+#[test]
+fn items_that_others_have_finished_are_forgotten_and_one_that_returns_is_buried() {
+    let deferral = Deferral::default();
+    let start = Instant::now();
+    for minute in 0..24 * 60 {
+        let now = start + Duration::from_secs(minute * 60);
+        assert!(deferral.delay("garbage", "", now).is_some());
+        for number in 0..100 {
+            deferral.delay(&format!("{minute} {number}"), "", now);
+        }
+        assert!(deferral.state().seen.len() < 4 * ALWAYS_REMEMBERED);
+    }
+    assert_eq!(deferral.delay("garbage", "", start + PATIENCE), None);
 }

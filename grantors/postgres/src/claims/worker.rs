@@ -4,13 +4,13 @@ use std::fmt;
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use leasehold::claims::NextError;
 use leasehold::{AcquireError, Holder, Lease};
 use log::Level;
-use tokio::task::unconstrained;
+use tokio::task::{JoinHandle, unconstrained};
 use tokio::time::Sleep;
 
 use super::claim::Claim;
@@ -109,6 +109,7 @@ impl<T: ?Sized> Worker<T> {
             validated: None,
             timer: None,
             began: None,
+            check: None,
         }
     }
 
@@ -169,7 +170,8 @@ impl<T: ?Sized> Worker<T> {
         let (space, key) = (&self.driver.space, &content.key);
         decode_safely(self.decode, &content.value).map_err(|reason| {
             let reason = storable(reason);
-            let Some((delay, is_first)) = self.deferral.delay(key, &content.value) else {
+            let Some((delay, is_first)) = self.deferral.delay(key, &content.value, Instant::now())
+            else {
                 self.reporter.burial(space, key, item.grant().attempt, &reason);
                 return Outcome::Buried(reason);
             };
@@ -291,6 +293,8 @@ pub struct NextBatch<T: ?Sized = str> {
     timer: Option<Pin<Box<Sleep>>>,
     /// With `until_empty`: when it was first polled, or when the loop that it continues began.
     began: Option<Instant>,
+    /// A check whether only undecodable items are left, without which a request that does not wait cannot end a batch.
+    check: Option<JoinHandle<()>>,
 }
 
 impl<T: ?Sized> NextBatch<T> {
@@ -317,10 +321,15 @@ impl<T: ?Sized> NextBatch<T> {
     }
 
     fn poll_claims(&mut self, cx: &mut Context<'_>) -> Poll<Result<Vec<Claim<T>>, NextError>> {
-        let Self { worker, wish, ticket, validated, timer, began } = self;
+        let Self { worker, wish, ticket, validated, timer, began, check } = self;
         if wish.until_empty && began.is_none() {
             let own_loop = wish.own_loop.as_ref().filter(|_| wish.waits);
             *began = Some(own_loop.and_then(WorkerLoop::began).unwrap_or_else(Instant::now));
+            *check = worker.deferral.check_again(&worker.driver).filter(|_| !wish.waits);
+        }
+        if let Some(running) = check {
+            drop(ready!(pin!(unconstrained(running)).poll(cx)));
+            *check = None;
         }
         while let Poll::Ready(step) = worker.driver.poll(wish, (ticket, validated), cx.waker())? {
             let Step::Lease(items) = step else {

@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
+use leasehold::grantor::Timing;
 use leasehold::runner::Job;
 use leasehold_postgres::claims::{Claims, NextError, PushOptions};
+use leasehold_postgres::connect;
 use tokio::time::timeout;
 
 use crate::logged;
-use crate::support::{DEADLINE, LONG, server};
+use crate::session::Session;
+use crate::support::{DEADLINE, LONG, eventually, server};
 
 const NOW: Duration = Duration::ZERO;
 
@@ -110,4 +113,44 @@ async fn a_select_loop_ends_beside_an_undecodable_job_and_sees_its_replacement()
     let soon = PushOptions::new().rerun().delay(Duration::from_millis(500));
     texts.push_with("k", "7", soon).await.unwrap();
     assert_eq!(*worker.next().until_empty().await.unwrap().item(), 7);
+}
+
+#[tokio::test]
+async fn a_loop_that_never_waits_ends_beside_an_undecodable_job() {
+    let texts = open("polled garbage").await;
+    let worker = texts.json::<u8>().worker("ann", LONG);
+    let ask = async || worker.next().until_empty().timeout(NOW).await.unwrap_err();
+    texts.push("k", "garbage").await.unwrap();
+    ask().await;
+    eventually("a check", async || count_lines(r#""polled garbage" ends a batch"#) == 1).await;
+    assert_eq!(ask().await, NextError::Empty);
+
+    texts.push_with("later", "7", PushOptions::new().delay(LONG)).await.unwrap();
+    assert_eq!(ask().await, NextError::TimedOut);
+}
+
+#[tokio::test]
+async fn a_batch_beside_an_undecodable_job_waits_for_a_push_that_nobody_awaits() {
+    let [session] = Session::open("unawaited_successor").await;
+    let jobs = "SELECT push('', 'first', '1', priority => 1), push('', 'bad', 'garbage')";
+    session.run(jobs).await;
+    let url = server().url().replace("/postgres?", "/unawaited_successor?");
+    let timing = Timing::new(LONG).unwrap();
+    let jobs = connect(&url).timing(timing).claims().await.unwrap().json::<u8>();
+    let worker = jobs.worker("ann", LONG);
+    let first = worker.next().await.unwrap();
+
+    // Only the check for other jobs needs a new connection. So it waits, and the push queues behind it.
+    let admin = server().client().await;
+    let allow = |it: bool| format!("ALTER DATABASE unawaited_successor ALLOW_CONNECTIONS {it}");
+    admin.batch_execute(&allow(false)).await.unwrap();
+    let handler = async {
+        let is_refused = async || count_lines("\"unawaited_successor\" is not currently") > 0;
+        eventually("the check", is_refused).await;
+        drop(jobs.push("second", 2));
+        first.finish().await.unwrap();
+        admin.batch_execute(&allow(true)).await.unwrap();
+    };
+    let (second, ()) = tokio::join!(worker.next().until_empty(), handler);
+    assert_eq!(*second.unwrap().item(), 2);
 }
