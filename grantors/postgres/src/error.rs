@@ -141,7 +141,7 @@ impl fmt::Display for ConnectError {
             Self::WrongVersion { schema, found, needed } if found < needed => write!(
                 f,
                 "the tables in the schema {schema} have version {found}, and this program needs {needed}: call \
-                 `migrate` once"
+                 `migrate` once, as the schema's owner"
             ),
             Self::WrongVersion { schema, found, needed } => write!(
                 f,
