@@ -117,7 +117,7 @@ impl Builder {
     }
 
     /// Starts the pool, with one thread for closures and one that supervises. More start as closures need them, and
-    /// exit after ten idle seconds.
+    /// exit after ten idle seconds, which drops their thread-locals.
     ///
     /// # Errors
     ///
