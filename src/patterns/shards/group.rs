@@ -228,14 +228,15 @@ impl Group {
             let holding = state.holdings[shard as usize].as_mut();
             if let Some(holding) = holding.filter(|it| it.watch.token() == token) {
                 holding.is_abandoned = true;
-                leaving.push(shard);
+                leaving.push(holding.clone());
             }
         }
         drop(state);
         if self.peers.is_some() {
             self.hand_over();
         } else {
-            leaving.into_iter().for_each(|shard| self.ask_for(shard));
+            // Revoke these leases, and not the shards' present ones: a successor may have recorded its own by now.
+            leaving.iter().for_each(|holding| drop(holding.ask()));
         }
     }
 

@@ -1,6 +1,8 @@
 //! Members that join, leave, hang and come back.
 
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
+use std::task::Context;
 use std::time::Duration;
 
 use leasehold::clock::ManualClock;
@@ -9,6 +11,7 @@ use leasehold::{Cause, Lease, RecvTimeoutError};
 
 use super::group::{DRAIN, Group, Mine, asked, receive};
 use crate::support::erased::{AnyHash, mix, on_clock};
+use crate::support::hazards::OnDrop;
 use crate::support::{RECLAIMED, TERM, TICK, Task};
 
 #[test]
@@ -168,6 +171,29 @@ fn a_dropped_members_workers_drain_although_the_next_owner_never_asks() {
     drop(members.remove(1));
     members[0].end();
     assert_eq!(asked(&mut mine[1]), 3);
+}
+
+#[test]
+fn a_member_that_is_being_dropped_revokes_no_shard_of_its_successor() {
+    let group = Group::new(6);
+    let (mut members, mut mine) = group.members(2);
+    let (leaving, old) = (members.remove(1), mine.remove(1));
+    let mut first_revoked = old.values().min_by_key(|shard| *shard.key()).unwrap().ended();
+    let successor = Arc::new(Mutex::new((members.remove(0), mine.remove(0))));
+
+    // The dropping thread stalls after its first revocation. Meanwhile all its shards move.
+    let stalled = successor.clone();
+    let stall = OnDrop::new(move || {
+        drop(old);
+        let (member, mine) = &mut *stalled.lock().unwrap();
+        receive(member, mine);
+    });
+    let waker = stall.into_waker();
+    assert!(Pin::new(&mut first_revoked).poll(&mut Context::from_waker(&waker)).is_pending());
+    drop(leaving);
+
+    let (_, mine) = &mut *successor.lock().unwrap();
+    assert_eq!((mine.len(), asked(mine)), (6, 0));
 }
 
 #[test]
