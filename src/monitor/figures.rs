@@ -65,6 +65,13 @@ const fn ends(cause: &'static str, read: fn(&Stats) -> Value<'_>) -> Metric<Stat
     Metric::new("leasehold.ends", "{lease}", read, "Leases that ended, by cause.").cause(cause)
 }
 
+pub(super) const OVERRUNS: Metric<Stats> = Metric::new(
+    "leasehold.overruns",
+    "{lease}",
+    |s| Value::Counter(s.overruns),
+    "Leases that had expired before their holders released them.",
+);
+
 /// Every metric of [`Stats`], in export order.
 #[rustfmt::skip]
 const METRICS: &[Metric<Stats>] = &[
@@ -77,8 +84,7 @@ const METRICS: &[Metric<Stats>] = &[
     ends("unreachable", |s| Value::Counter(s.unreachable)),
     Metric::new("leasehold.revocations", "{lease}", |s| Value::Counter(s.revocations + s.notices),
         "Leases that were revoked, at once or with a grace."),
-    Metric::new("leasehold.overruns", "{lease}", |s| Value::Counter(s.overruns),
-        "Leases that had expired before their holders released them."),
+    OVERRUNS,
     Metric::new("leasehold.renewals", "{renewal}", |s| Value::Counter(s.renewals),
         "Renewals that moved the end of a lease. Most renewals find enough time left, and move nothing."),
     Metric::new("leasehold.stale_calls", "{call}", |s| Value::Counter(s.stale),

@@ -11,7 +11,7 @@ use ::metrics::{
 use self::replay::Replay;
 use crate::counters::measures::BOUNDS;
 use crate::id::{SourceId, TableId};
-use crate::monitor::figures::{Figure, Value};
+use crate::monitor::figures::{Figure, OVERRUNS, Value};
 use crate::monitor::pool::PoolMetrics;
 use crate::monitor::queue::QueueMetrics;
 use crate::monitor::stats::Stats;
@@ -103,6 +103,12 @@ impl Reporter {
 
     /// Publishes the metrics to the installed recorder.
     pub fn report(&mut self, stats: &Stats) {
+        let mut stats = *stats;
+        // Overruns have a source of their own. It takes up room only once it has counted one.
+        if stats.overruns > 0 && stats.overruns_source.0.is_some() {
+            self.publish("leases", stats.overruns_source, &[(None, OVERRUNS.of(&stats))]);
+            stats.overruns = 0;
+        }
         let figures = Vec::from_iter(stats.iter().map(|figure| (None, figure)));
         self.publish("leases", stats.source, &figures);
     }

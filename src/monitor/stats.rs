@@ -85,10 +85,13 @@ pub struct Stats {
     pub unanswered: u64,
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) source: SourceId,
+    /// The `Leases` that has counted the overruns. Several can share the table or connection that counts all else.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(crate) overruns_source: SourceId,
 }
 
 impl Stats {
-    /// Returns the metrics of two disjoint sets of leases together, with the source of the first.
+    /// Returns the metrics of two disjoint sets of leases together, with the sources of the first.
     pub(crate) fn plus(&self, other: &Self) -> Self {
         Self {
             grants: self.grants + other.grants,
@@ -113,6 +116,7 @@ impl Stats {
             unreachable: self.unreachable + other.unreachable,
             unanswered: self.unanswered + other.unanswered,
             source: self.source,
+            overruns_source: self.overruns_source,
         }
     }
 

@@ -6,8 +6,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use leasehold::claims::Claims;
+use leasehold::clock::ManualClock;
 use leasehold::grantor::Timing;
 use leasehold::metrics::{QueueMetrics, Reporter, Stats};
+use leasehold::table::LeaseTable;
 use leasehold::testing::store::Store;
 use leasehold::{Leases, Pool, Sessions};
 use metrics::{
@@ -208,6 +210,21 @@ fn overlapping_scrapes_of_several_sources_count_each_grant_once() {
         sessions.stats()
     };
     assert_counted_once(name, || Sessions::builder().build(), insert, Reporter::report);
+}
+
+/// They share all other counters.
+#[test]
+fn the_overruns_of_several_leases_on_one_table_add_up() {
+    let clock = ManualClock::new();
+    let table = LeaseTable::builder().clock(clock.clone()).build().unwrap();
+    let overrun = |leases: &Leases<u64>, key| {
+        let lease = leases.holder("ann", TERM).acquire(key).wait().unwrap();
+        clock.advance(2 * TERM);
+        drop(lease);
+        leases.stats()
+    };
+    let on_table = || Leases::from(table.clone());
+    assert_counted_once("leasehold.overruns leases=jobs", on_table, overrun, Reporter::report);
 }
 
 #[test]

@@ -96,6 +96,7 @@ impl<K: Key> Leases<K> {
             longest_held: ages.max(),
             // Relaxed: a figure, on which nothing rests.
             overruns: leases.overruns.load(Ordering::Relaxed),
+            overruns_source: leases.overruns_source,
             ..stats
         }
     }
