@@ -15,9 +15,8 @@ use crate::sync::atomic::{AtomicU64, Ordering};
 /// - **The check and the write are not atomic.** A holder that is paused after its check can write after its successor.
 ///   The fence narrows this race but does not close it. For a value in memory, use [`Fenced`], which checks and writes
 ///   under one lock. For a database, compare the token in the same transaction or statement as the write.
-/// - **A fence is not persistent.** A new fence admits any token. With [distributed leases](crate::Leases::on), first
-///   admit the highest token stored with the data. In-process tokens start over with the process, so they need an empty
-///   fence.
+/// - **A fence is not persistent.** A new fence admits any token. If the data outlives the process, first admit the
+///   highest token that is [stored with it](crate::docs::guide#persisting-tokens).
 /// - **Use one fence per resource.** Tokens of different resources are not comparable.
 /// - **Only earlier writes are synchronised.** A thread that reads a token from the fence sees what the admitting
 ///   thread did before `admit`. Later writes need their own synchronisation.
