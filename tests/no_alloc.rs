@@ -523,12 +523,15 @@ fn waking_two_watchers_of_a_lease_needs_no_allocation() {
     assert_eq!(release(), 0);
 }
 
+/// A shared name would have a reference count that all threads write.
 #[test]
-fn asking_for_an_owner_allocates_only_the_reply() {
+fn asking_for_an_owner_allocates_only_a_name_of_its_own() {
     for tier in support::TIERS {
         let world = World::<u64>::of(tier);
         let _held = world.acquire("ann", 1);
         let ask = || assert_eq!(world.leases.owner(1).wait().unwrap().as_deref(), Some("ann"));
         assert_eq!(allocations_in(100, ask), 100, "{tier:?}");
+        let name = world.leases.owner(1).wait().unwrap().unwrap();
+        assert_eq!(std::sync::Arc::strong_count(&name), 1, "{tier:?}");
     }
 }

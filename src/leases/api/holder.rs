@@ -51,6 +51,11 @@ impl<K: Key> Holder<K> {
         &self.state
     }
 
+    /// Returns whether the requests of two threads have ever collided in this holder.
+    pub(crate) fn is_contended(&self) -> bool {
+        self.state.lanes().is_some()
+    }
+
     /// Returns whether a collision has split the holder, for models.
     #[cfg(leasehold_loom)]
     #[doc(hidden)]

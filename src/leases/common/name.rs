@@ -41,9 +41,14 @@ impl Name {
     /// Returns the name as reports and errors have it.
     pub(crate) fn to_shared(&self) -> Arc<str> {
         match &self.0 {
-            Text::Inline { .. } => Arc::from(&**self),
+            Text::Inline { .. } => self.to_unshared(),
             Text::Shared(name) => name.clone(),
         }
+    }
+
+    /// Returns a new copy, for a lookup. That costs less than a reference count which all threads write.
+    pub(crate) fn to_unshared(&self) -> Arc<str> {
+        Arc::from(&**self)
     }
 }
 

@@ -26,7 +26,13 @@ use crate::sync::time;
 /// assert_eq!(leases.close().wait(), Ok(()));
 /// ```
 pub struct Reply<T> {
-    answer: Pin<Box<dyn Future<Output = T> + Send>>,
+    answer: Answer<T>,
+}
+
+enum Answer<T> {
+    /// `None` once it was returned.
+    Ready(Option<T>),
+    Later(Pin<Box<dyn Future<Output = T> + Send>>),
 }
 
 impl<T> Reply<T> {
@@ -43,12 +49,17 @@ impl<T> Reply<T> {
     /// assert_eq!(reply.wait(), Some(7));
     /// ```
     pub fn new(answer: impl Future<Output = T> + Send + 'static) -> Self {
-        Self { answer: Box::pin(answer) }
+        Self { answer: Answer::Later(Box::pin(answer)) }
+    }
+
+    /// Wraps a result without an allocation.
+    pub(crate) fn ready(answer: T) -> Self {
+        Self { answer: Answer::Ready(Some(answer)) }
     }
 
     /// Blocks the thread until the result is ready. In async code, await the reply instead.
     pub fn wait(mut self) -> T {
-        self.take_if_ready().unwrap_or_else(|| block_on(self.answer.as_mut()))
+        self.take_if_ready().unwrap_or_else(|| block_on(Pin::new(&mut self)))
     }
 
     /// Blocks the thread until the result is ready or `limit` has elapsed on the system clock. Returns `None` on
@@ -77,23 +88,31 @@ impl<T> Reply<T> {
     pub fn wait_timeout(&mut self, limit: Duration) -> Option<T> {
         // A limit that is too long to be represented means no limit.
         let until = time::now().checked_add(limit);
-        self.take_if_ready().or_else(|| block_until(self.answer.as_mut(), until))
+        self.take_if_ready().or_else(|| block_until(Pin::new(self), until))
     }
 
     /// Polls without a waker. In process most replies are ready, and a thread's waker costs an allocation.
     fn take_if_ready(&mut self) -> Option<T> {
-        match self.answer.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+        match Pin::new(self).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(answer) => Some(answer),
             Poll::Pending => None,
         }
     }
 }
 
+// The result is never pinned.
+impl<T> Unpin for Reply<T> {}
+
 impl<T> Future for Reply<T> {
     type Output = T;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
-        self.get_mut().answer.as_mut().poll(cx)
+        match &mut self.get_mut().answer {
+            Answer::Ready(answer) => {
+                Poll::Ready(answer.take().expect("a reply was polled after it was ready"))
+            }
+            Answer::Later(answer) => answer.as_mut().poll(cx),
+        }
     }
 }
 

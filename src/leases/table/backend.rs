@@ -373,8 +373,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Control<K> for En
         leases: &LeasesState<K>,
         key: K,
     ) -> Reply<Result<Option<Arc<str>>, Unreachable>> {
-        let name = leases.owner(&key);
-        Reply::new(async { Ok(name) })
+        Reply::ready(Ok(leases.owner(&key)))
     }
 
     fn revoke(

@@ -190,7 +190,7 @@ impl<K: Key, V: Send + Sync + 'static> FindOrRegister<K, V> {
         self.stage = match mem::replace(&mut self.stage, Stage::Done) {
             Stage::Unsent { provider, key, value } => {
                 let find = Find::new(provider.directory().clone(), key.clone());
-                let mut register = provider.register(key, value);
+                let mut register = Register::new(provider, key, value);
                 // A single attempt ends with the backend's response, and not with a timer.
                 if let Some(zero) = self.timeout.limit.take_if(|limit| limit.is_zero()) {
                     register = register.timeout(zero);

@@ -7,8 +7,6 @@ use core::task::{Context, Poll, ready};
 use core::time::Duration;
 use core::{array, fmt};
 
-use crossbeam_utils::CachePadded;
-
 use super::Owners;
 use super::directory::RegistryDirectory;
 use super::entry::Entry;
@@ -18,6 +16,7 @@ use crate::grantor::Payload;
 use crate::key::Key;
 use crate::key::into_key::IntoKey;
 use crate::leases::{Acquire, AcquireError, Holder, Lease, Lost, Reply};
+use crate::mem::spaced::Spaced;
 use crate::sync::lanes::{LANES, Lanes};
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::Arc;
@@ -42,46 +41,36 @@ use crate::sync::std_arc::Arc;
 /// # Ok::<(), leasehold::AcquireError>(())
 /// ```
 pub struct Provider<K: Key, V: Send + Sync + 'static> {
-    shared: Arc<Shared<K, V>>,
+    state: Lane<K, V>,
 }
 
-struct Shared<K: Key, V: Send + Sync + 'static> {
-    state: ProviderState<K, V>,
-    lanes: OnceBox<[OnceBox<Lane<K, V>>; LANES]>,
-}
-
-/// A copy of a provider for the threads of one [lane](crate::sync::lanes). Requests that usually only read an entry keep
-/// this alive, as a reference count that all threads write would cost more than the lookup.
-pub(super) type Lane<K, V> = Arc<CachePadded<ProviderState<K, V>>>;
+/// A provider's state, or a copy of it for the threads of one [lane](crate::sync::lanes). Requests keep one alive, and a
+/// reference count that all threads write would cost more than a lookup.
+pub(super) type Lane<K, V> = Arc<Spaced<ProviderState<K, V>>>;
 
 /// What a request needs of its provider.
 pub(super) struct ProviderState<K: Key, V: Send + Sync + 'static> {
     owners: Arc<Owners<K, V>>,
     holder: Holder<K>,
+    /// Each lane has a copy of its own, as each entry writes its reference count.
     name: Arc<str>,
     term: Duration,
-}
-
-impl<K: Key, V: Send + Sync + 'static> Clone for ProviderState<K, V> {
-    fn clone(&self) -> Self {
-        let Self { owners, holder, name, term } = self;
-        Self { owners: owners.clone(), holder: holder.clone(), name: name.clone(), term: *term }
-    }
+    /// Empty in a lane.
+    lanes: OnceBox<[OnceBox<Lane<K, V>>; LANES]>,
 }
 
 impl<K: Key, V: Send + Sync + 'static> ProviderState<K, V> {
-    pub(super) fn directory(&self) -> &Arc<RegistryDirectory<K, V>> {
-        &self.owners.directory
+    fn new(
+        owners: Arc<Owners<K, V>>,
+        holder: Holder<K>,
+        name: Arc<str>,
+        term: Duration,
+    ) -> Lane<K, V> {
+        Arc::new(Spaced::new(Self { owners, holder, name, term, lanes: OnceBox::default() }))
     }
 
-    pub(super) fn register(&self, key: K, value: V) -> Register<K, V> {
-        let acquire = match &self.directory().mirror {
-            Some(mirror) => mirror
-                .first_value(&key, &value)
-                .map(|first| self.holder.acquire(key).with_value(first)),
-            None => Ok(self.holder.acquire(key)),
-        };
-        Register { provider: self.clone(), acquire, value: Some(value) }
+    pub(super) fn directory(&self) -> &Arc<RegistryDirectory<K, V>> {
+        &self.owners.directory
     }
 
     /// Adds an entry for a value whose lease was granted.
@@ -95,24 +84,24 @@ impl<K: Key, V: Send + Sync + 'static> ProviderState<K, V> {
 
 impl<K: Key, V: Send + Sync + 'static> Clone for Provider<K, V> {
     fn clone(&self) -> Self {
-        Self { shared: self.shared.clone() }
+        Self { state: self.state.clone() }
     }
 }
 
 impl<K: Key, V: Send + Sync + 'static> Provider<K, V> {
     pub(super) fn new(owners: Arc<Owners<K, V>>, name: Arc<str>, term: Duration) -> Self {
         let holder = owners.directory.leases.holder(name.clone(), term);
-        let state = ProviderState { owners, holder, name, term };
-        Self { shared: Arc::new(Shared { state, lanes: OnceBox::default() }) }
+        Self { state: ProviderState::new(owners, holder, name, term) }
     }
 
     /// Returns the copy for the calling thread.
     #[inline]
     pub(super) fn lane(&self) -> Lane<K, V> {
-        let Shared { state, lanes } = &*self.shared;
+        let ProviderState { owners, holder, name, term, lanes } = &**self.state;
         let lanes = lanes.get_or_init(|| array::from_fn(|_| OnceBox::default()));
         let lane = &lanes[Lanes::Holders.current(LANES)];
-        lane.get_or_init(|| Arc::new(CachePadded::new(state.clone()))).clone()
+        let copy = || ProviderState::new(owners.clone(), holder.clone(), Arc::from(&**name), *term);
+        lane.get_or_init(copy).clone()
     }
 
     /// Returns a request to register a value under a key: await it, or [wait](Register::wait) for it. It waits until
@@ -137,18 +126,21 @@ impl<K: Key, V: Send + Sync + 'static> Provider<K, V> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn register(&self, key: impl IntoKey<K>, value: V) -> Register<K, V> {
-        self.shared.state.register(key.into_key(), value)
+        // A provider that serves one thread, or one entry, needs no lanes.
+        let is_contended = self.state.holder.is_contended();
+        let provider = if is_contended { self.lane() } else { self.state.clone() };
+        Register::new(provider, key.into_key(), value)
     }
 
     /// Ends the provider permanently, and removes its entries. Its waiting and future requests fail.
     pub fn end(&self) {
-        self.shared.state.holder.end();
+        self.state.holder.end();
     }
 
     /// Returns the provider's name.
     #[must_use]
     pub fn name(&self) -> &str {
-        &self.shared.state.name
+        &self.state.name
     }
 }
 
@@ -185,7 +177,7 @@ impl<K: Key, V: Send + Sync + 'static> Provider<K, V> {
 /// ```
 #[must_use = "a request is sent when it is awaited or waited for"]
 pub struct Register<K: Key, V: Send + Sync + 'static> {
-    provider: ProviderState<K, V>,
+    provider: Lane<K, V>,
     /// `Err`: the key or the value cannot be stored.
     acquire: Result<Acquire<K>, AcquireError>,
     value: Option<V>,
@@ -194,6 +186,16 @@ pub struct Register<K: Key, V: Send + Sync + 'static> {
 type Registered<K, V> = Result<Registration<K, V>, AcquireError>;
 
 impl<K: Key, V: Send + Sync + 'static> Register<K, V> {
+    pub(super) fn new(provider: Lane<K, V>, key: K, value: V) -> Self {
+        let acquire = match &provider.directory().mirror {
+            Some(mirror) => mirror
+                .first_value(&key, &value)
+                .map(|first| provider.holder.acquire(key).with_value(first)),
+            None => Ok(provider.holder.acquire(key)),
+        };
+        Self { provider, acquire, value: Some(value) }
+    }
+
     /// Sets the timeout, counted from the first poll. Default: no limit.
     pub fn timeout(mut self, limit: Duration) -> Self {
         self.acquire = self.acquire.map(|acquire| acquire.timeout(limit));
