@@ -35,7 +35,10 @@ fn samples(text: &str) -> impl Iterator<Item = &str> {
 /// Checks every selector in the tables, queries and alerts of a page.
 fn assert_has_series_of(page: &str, text: &str) {
     let mut checked = 0;
-    for line in page.lines().filter(|line| !line.contains("leasehold_postgres")) {
+    // The other crates check their own.
+    let is_own =
+        |line: &&str| !line.contains("leasehold_postgres") && !line.contains("leasehold_actors");
+    for line in page.lines().filter(is_own) {
         for (at, _) in line.match_indices("leasehold_") {
             let (name, matchers) = series(&line[at..]);
             // A table names a histogram without a suffix.

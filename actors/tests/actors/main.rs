@@ -9,6 +9,7 @@ mod eviction;
 mod failures;
 mod harness;
 mod hostile;
+mod metrics;
 mod restarts;
 mod retries;
 mod shutdown;

@@ -264,8 +264,11 @@ pub(crate) fn reason(error: &tokio_postgres::Error) -> String {
 /// Returns the text of an error that the server has reported with this SQLSTATE and message.
 pub(crate) fn server_reason(code: &str, message: &str) -> String {
     let message = match code {
-        // The server's message quotes the character, which may be part of an item.
-        "22P05" | "22021" => "a text has a character that the database's encoding lacks",
+        // The server's message has the bytes of the character, which may be part of an item. It names the encoding last.
+        "22P05" | "22021" => {
+            let encoding = message.rsplit('"').nth(1).unwrap_or("of the database");
+            &format!("a text has a character that the encoding {encoding} lacks")
+        }
         // The server's message is about the form of our statement: see `primary_keys`.
         "42P10" | "42803" => {
             "a table of leasehold has no primary key: wait for the restore to end, or add the key again"

@@ -29,6 +29,8 @@ async fn everything_recovers_from([name, begin, end, cause]: [&str; 4]) {
     let open = || connect(&url).migrate().timing(Timing::new(PROMISE).unwrap());
     let leases = open().await.unwrap();
     let bob = open().rw_leases().await.unwrap().holder("bob", LONG);
+    // Until its first request has succeeded, a client takes a missing privilege for a mistake in the setup.
+    drop(bob.shared("a").await.unwrap());
     let election = Election::<()>::on(&leases, "a").await.unwrap();
     let registry = Registry::<String, String>::on(&leases, "a").await.unwrap();
     let mut member = Shards::on(&leases, "a", 1).await.unwrap().member("ann", LONG);

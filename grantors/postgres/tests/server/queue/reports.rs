@@ -107,10 +107,11 @@ async fn an_item_that_does_not_decode_cannot_forge_a_line() {
         Known,
     }
     let jobs = server().connect(LONG).name_space("forged").claims().await.unwrap();
-    jobs.push("a", r#""forged\n\u001b""#).await.unwrap();
+    jobs.push("a", r#""payload\n\u001b""#).await.unwrap();
     assert!(jobs.json::<Kind>().worker("ann", LONG).next().until_empty().await.is_err());
     logged::flush();
-    let is_burial = |line: &String| line.contains(r#"queue "forged" buries"#);
-    let line = logged::lines().into_iter().find(is_burial).unwrap();
-    assert!(line.contains(r"forged\n\u{1b}"), "{line}");
+    let is_report = |line: &String| line.contains(r#"queue "forged" leaves job "a""#);
+    let line = logged::lines().into_iter().find(is_report).unwrap();
+    assert!(line.contains("unknown variant") && !line.contains("payload"), "{line}");
+    assert!(!line.contains(char::is_control), "{line:?}");
 }
