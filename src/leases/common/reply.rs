@@ -53,7 +53,10 @@ impl<T> Reply<T> {
     }
 
     /// Wraps a result without an allocation.
-    pub(crate) fn ready(answer: T) -> Self {
+    pub(crate) fn ready(answer: T) -> Self
+    where
+        T: Send,
+    {
         Self { answer: Answer::Ready(Some(answer)) }
     }
 
@@ -99,6 +102,9 @@ impl<T> Reply<T> {
         }
     }
 }
+
+// SAFETY: the future is `Send`, and only `ready` stores a result, which requires that of it.
+unsafe impl<T> Send for Reply<T> {}
 
 // The result is never pinned.
 impl<T> Unpin for Reply<T> {}
