@@ -173,8 +173,9 @@ DECLARE
                     THEN 'the key or the item cannot be converted to UTF-8'
             END AS fault
         FROM {schema}.item i WHERE i.space = of_space AND i.priority = level AND i.due <= at
-            -- An item with a follow-up was replaced.
-            AND (SELECT f.key FROM {schema}.follow_up f WHERE f.space = of_space AND f.key = i.key) IS NULL
+            -- An item with a follow-up was replaced. The first condition is evaluated once, and usually spares the lookups.
+            AND (NOT EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = of_space)
+                OR (SELECT f.key FROM {schema}.follow_up f WHERE f.space = of_space AND f.key = i.key) IS NULL)
         ORDER BY i.due FOR UPDATE SKIP LOCKED;
     ready record;
     next_due timestamptz;
@@ -337,7 +338,7 @@ BEGIN
         SELECT i.ctid AS place, i.due, i.attempts,
             octet_length(i.key) + octet_length(i.item) + coalesce(octet_length(i.last_error), 0) AS size
         FROM {schema}.item i WHERE i.space = of_space AND i.priority = level AND i.due <= at
-            -- As in `take_items`. The first condition is evaluated once, and usually spares the lookups.
+            -- As in `take_items`.
             AND (NOT EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = of_space)
                 OR (SELECT f.key FROM {schema}.follow_up f WHERE f.space = of_space AND f.key = i.key) IS NULL)
         ORDER BY i.due LIMIT total FOR UPDATE SKIP LOCKED
