@@ -1,9 +1,28 @@
-//! A push says when a dead letter has its key.
+//! A burial is logged, and a push says when a dead letter has its key.
 
 use leasehold_postgres::claims::{PushError, PushOptions};
 
+use super::program::{queue_of_program, run_program};
 use crate::session::{HOLDER, ISOLATION_LEVELS, Session};
 use crate::support::{LONG, server};
+
+#[tokio::test]
+async fn a_program_without_a_logger_prints_its_burials() {
+    if let Some(jobs) = queue_of_program() {
+        let job = jobs.worker("ann", LONG).next().await.unwrap();
+        return job.retry_in(LONG, "down").await.unwrap();
+    }
+    let [session] = Session::open("printed_burials").await;
+    let jobs = "SELECT push('', 'crashed', '', max_attempts => 1);
+        UPDATE item SET claim = md5('')::uuid, holder = 'bob', attempts = 1;
+        SELECT push('', 'failed', '', max_attempts => 1)";
+    session.run(jobs).await;
+    let test = "dead_letters::a_program_without_a_logger_prints_its_burials";
+    let log = run_program(test, "printed_burials");
+    for key in ["crashed", "failed"] {
+        assert!(log.contains(&format!(r#"job "{key}" of queue "" was buried"#)), "{log}");
+    }
+}
 
 #[tokio::test]
 async fn a_push_of_a_buried_key_has_an_error_of_its_own_and_keeps_its_transaction() {

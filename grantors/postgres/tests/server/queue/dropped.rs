@@ -1,29 +1,11 @@
 //! Pushes whose replies are dropped: they arrive, or their loss is logged.
 
-use std::env;
-use std::process::Command;
-
-use leasehold_postgres::claims::Claims;
 use leasehold_postgres::connect;
 
-use crate::processes::{ROLE, role};
+use super::program::{queue_of_program, run_program};
+use crate::processes::role;
 use crate::session::Session;
-use crate::support::{LONG, server};
-
-/// Returns the queue of a program that [`run_program`] has started. It has default settings, and no logger.
-fn queue_of_program() -> Option<Claims> {
-    role().map(|url| connect(&url).claims().wait().unwrap())
-}
-
-/// Runs a test as a program of its own, and returns its standard error.
-fn run_program(test: &str, database: &str) -> String {
-    let url = server().url().replace("/postgres?", &format!("/{database}?"));
-    let mut command = Command::new(env::current_exe().unwrap());
-    command.args([&format!("queue::dropped::{test}"), "--exact", "--nocapture"]).env(ROLE, url);
-    let output = command.output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8(output.stderr).unwrap()
-}
+use crate::support::LONG;
 
 #[tokio::test]
 async fn a_backlog_of_pushes_outlasts_its_queue_and_main() {
@@ -41,7 +23,8 @@ async fn a_backlog_of_pushes_outlasts_its_queue_and_main() {
         END $$;
         CREATE TRIGGER slow BEFORE INSERT ON item FOR EACH ROW EXECUTE FUNCTION slow()";
     session.run(slow).await;
-    let log = run_program("a_backlog_of_pushes_outlasts_its_queue_and_main", "dropped_backlog");
+    let log =
+        run_program("dropped::a_backlog_of_pushes_outlasts_its_queue_and_main", "dropped_backlog");
 
     // An overloaded machine can time out the pushes that are in flight.
     let stored = session.column("SELECT key FROM item").await;
@@ -61,7 +44,10 @@ async fn an_exit_that_gives_up_says_how_many_pushes_are_left() {
     }
     let [session] = Session::open("dropped_locked").await;
     session.run("BEGIN; SELECT push('', 'locked', '')").await;
-    let log = run_program("an_exit_that_gives_up_says_how_many_pushes_are_left", "dropped_locked");
+    let log = run_program(
+        "dropped::an_exit_that_gives_up_says_how_many_pushes_are_left",
+        "dropped_locked",
+    );
     assert!(log.contains("exits with 3 unconfirmed"), "{log}");
 }
 
@@ -80,7 +66,8 @@ async fn only_a_failure_that_nobody_reads_is_logged() {
     let rows = "SELECT push('', 'buried', ''); UPDATE item SET due = 'infinity'; SELECT push('', 'exists', '');
         ALTER TABLE item ADD CHECK (key NOT LIKE 'rejected%')";
     session.run(rows).await;
-    let log = run_program("only_a_failure_that_nobody_reads_is_logged", "dropped_failures");
+    let log =
+        run_program("dropped::only_a_failure_that_nobody_reads_is_logged", "dropped_failures");
     let mut keys: Vec<_> = log.lines().filter_map(|line| line.split('"').nth(3)).collect();
     keys.sort_unstable();
     assert_eq!(keys, ["buried", "invalid", "rejected early", "rejected late"], "{log}");

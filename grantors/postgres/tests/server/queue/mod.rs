@@ -12,6 +12,7 @@ mod loops;
 mod outages;
 mod payloads;
 mod postgres;
+mod program;
 mod repeats;
 mod reports;
 mod secrets;

@@ -246,6 +246,20 @@ fn a_runner_retries_then_buries_and_the_metrics_show_it() {
     }
 }
 
+#[test]
+fn only_the_error_that_a_handler_returns_counts() {
+    let (jobs, options) = open(2);
+    push(&jobs, options, [1]);
+    let runner = jobs.runner("ann", LONG).backoff(NOW..=NOW).on_failure(|_| ());
+    let running = runner.until_empty().spawn_threads(|job: Job<u32>| {
+        drop(job.permanent("unused"));
+        drop(job.retry_in(Duration::MAX, "unused"));
+        if job.attempt() == 1 { Err("transient") } else { Ok(()) }
+    });
+    let summary = running.unwrap().wait().unwrap();
+    assert_eq!((summary.finished, summary.failed), (1, 1));
+}
+
 #[tokio::test]
 async fn a_shutdown_returns_a_running_job_and_a_hang_delays_it() {
     let (jobs, options) = open(2);
