@@ -264,7 +264,8 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// [buried](super::Claim::bury) or that used all their [attempts](Self::max_attempts). Their keys stay reserved.
     ///
     /// The queue keeps the newest 10,000, or as many as its [capacity](Self::max_capacity) if that is set and larger. It
-    /// discards older ones, and logs and [counts](QueueMetrics::discarded) each.
+    /// discards older ones, and logs and [counts](QueueMetrics::discarded) each. A [batch](Self::max_attempts) that gives
+    /// up on more items than that raises the limit, so it loses none of them.
     ///
     /// # Example
     ///

@@ -8,6 +8,16 @@ use leasehold::claims::{NextError, PushError, PushOptions};
 use super::{Queue, claim};
 use crate::support::TERM;
 
+/// Runs this test in a child process, unless this is one. That hides the line that each burial writes to standard error.
+fn has_run_in_a_child() -> bool {
+    if support::process::is_child() {
+        return false;
+    }
+    let output = support::process::this_test().output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    true
+}
+
 #[test]
 fn a_push_to_a_buried_key_has_an_error_of_its_own() {
     let queue = Queue::with(2);
@@ -21,10 +31,8 @@ fn a_push_to_a_buried_key_has_an_error_of_its_own() {
 
 #[test]
 fn only_the_newest_dead_letters_stay() {
-    // Each burial writes a line to standard error.
-    if !support::process::is_child() {
-        let output = support::process::this_test().output().unwrap();
-        return assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    if has_run_in_a_child() {
+        return;
     }
     for (capacity, kept) in [(None, 10_000), (Some(10), 10_000), (Some(10_002), 10_002)] {
         let queue = Queue::new();
@@ -42,6 +50,30 @@ fn only_the_newest_dead_letters_stay() {
         assert_eq!(queue.jobs.buried_page(None, 1)[0].key, 3);
         assert!(first.unwrap().upgrade().is_none());
         assert_eq!(queue.jobs.push(0, 0), Ok(()));
+    }
+}
+
+#[test]
+fn a_batch_that_ends_during_an_outage_discards_none_of_its_jobs() {
+    const JOBS: u64 = 10_300;
+    if has_run_in_a_child() {
+        return;
+    }
+    for is_closed in [false, true] {
+        let queue = Queue::new();
+        let worker = queue.worker("ann");
+        for key in 0..JOBS {
+            queue.jobs.push_with(key, key, PushOptions::new().failed_attempts(5)).unwrap();
+            claim(&worker).retry_in(TERM, "down").unwrap();
+        }
+        if is_closed {
+            queue.jobs.close();
+            assert_eq!(worker.next().wait().unwrap_err(), NextError::Closed);
+        } else {
+            assert_eq!(worker.next().until_empty().wait().unwrap_err(), NextError::Empty);
+        }
+        let metrics = queue.jobs.metrics();
+        assert_eq!((metrics.buried, metrics.discarded), (JOBS, 0));
     }
 }
 

@@ -12,7 +12,7 @@ use crate::patterns::claims::entry::Stage;
 const ATTEMPTS: u32 = 20;
 /// With the runner's default backoff, the last of them starts after 31 to 47 s.
 const BATCH_ATTEMPTS: u32 = 6;
-/// How many dead letters stay, unless the capacity is larger.
+/// How many dead letters stay, unless the capacity or a batch that gives up is larger.
 pub(super) const DEAD_LETTERS: usize = 10_000;
 /// The most items that a batch buries before it releases the lock.
 const BURIALS_PER_CHANGE: usize = 256;
@@ -58,6 +58,8 @@ impl<K: Key, T> State<K, T> {
     /// Buries some of the items that a stuck batch would wait for.
     #[cold]
     pub(super) fn bury_long_retries(&mut self) {
+        // An outage may be all that is wrong with them, so they must not displace each other. They are in memory already.
+        self.max_buried = self.max_buried.max(self.len());
         for _ in 0..BURIALS_PER_CHANGE {
             let Some(id) = self.backlog.long_retries.pop_first() else { return };
             self.leave_stage(id);
