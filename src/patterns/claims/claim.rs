@@ -162,7 +162,8 @@ impl<K: Key, T> Claim<K, T> {
     /// Finishes this run, and schedules another after `delay`, with the same item and all its attempts.
     ///
     /// A [rerun](super::PushOptions::rerun) that was pushed during this run takes its place, so no update is lost. A
-    /// [closed](super::Claims::close) queue only finishes the item. See [periodic jobs](crate::docs::claims#periodic-jobs).
+    /// [closed](super::Claims::close) queue keeps the next run only for [`drain`](super::Claims::drain).
+    /// See [periodic jobs](crate::docs::claims#periodic-jobs).
     ///
     /// # Errors
     ///

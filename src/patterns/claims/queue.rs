@@ -372,7 +372,8 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
 
     /// Closes the queue to new items. Workers continue until every item is finished or buried, and then their requests
     /// fail with [`NextError::Closed`](super::NextError::Closed). They also wait for delayed items, and for
-    /// retries as [`max_attempts`](Self::max_attempts) says. No item is repeated any more.
+    /// retries as [`max_attempts`](Self::max_attempts) says. The next run of an item that is repeated
+    /// from now on does not start, but [`drain`](Self::drain) returns it.
     ///
     /// To finish a backlog in a way that also works on PostgreSQL, use [`until_empty`](super::Next::until_empty).
     pub fn close(&self) {

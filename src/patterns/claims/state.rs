@@ -83,6 +83,8 @@ pub(super) struct State<K: Key, T> {
     buried: BTreeMap<u64, usize>,
     /// By entry: the item that replaces a claimed one when the claim ends, and when it is ready.
     reruns: BTreeMap<usize, (Arc<Item<K, T>>, u64)>,
+    /// The items that were repeated after the queue was closed. Only a drain gets them.
+    next_runs: Vec<Entry<K, T>>,
     waiting: WorkerLine,
     pub(super) producers: ProducerLine,
     group_producers: GroupLines,
@@ -144,6 +146,7 @@ impl<K: Key, T> State<K, T> {
             dues: Dues::default(),
             buried: BTreeMap::new(),
             reruns: BTreeMap::new(),
+            next_runs: Vec::new(),
             waiting: WorkerLine::default(),
             producers: ProducerLine::new(),
             group_producers: GroupLines::new(),
@@ -244,6 +247,9 @@ impl<K: Key, T> State<K, T> {
         for (_, entry) in self.entries.iter() {
             items.push((entry.item.clone(), None));
         }
+        for entry in &self.next_runs {
+            items.push((entry.item.clone(), None));
+        }
         for (rerun, _) in self.reruns.values() {
             items.push((rerun.clone(), None));
         }
@@ -326,7 +332,9 @@ impl<K: Key, T> State<K, T> {
         }
         let mut rest = self.backlog.take_all();
         rest.extend(mem::take(&mut self.groups).into_blocked());
-        Some(rest.into_iter().map(|id| self.remove(id)).collect())
+        let mut rest: Vec<_> = rest.into_iter().map(|id| self.remove(id)).collect();
+        rest.append(&mut self.next_runs);
+        Some(rest)
     }
 
     /// Removes a future that waits until no item is claimed.

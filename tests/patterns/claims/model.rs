@@ -9,16 +9,29 @@ use crate::support::vec_map::VecMap;
 
 /// In ticks, as are all times here.
 pub(crate) const TERM: u64 = 2400;
-pub(crate) const MAX_ATTEMPTS: u32 = 4;
+const DEFAULT_ATTEMPTS: u32 = 20;
+const BATCH_ATTEMPTS: u32 = 6;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Stage {
     /// In which step it became ready. Items of one step may be in any order.
     Ready(u64),
     Delayed(u64),
+    /// Like `Delayed`, but a batch does not wait for it.
+    LongRetry(u64),
     /// The number of the claim.
     Claimed(usize),
     Buried,
+}
+
+impl Stage {
+    /// Returns the end of the delay, if there is one.
+    pub(crate) fn delayed_until(&self) -> Option<u64> {
+        match *self {
+            Self::Delayed(until) | Self::LongRetry(until) => Some(until),
+            _ => None,
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -62,7 +75,10 @@ pub(crate) struct Model {
     pub(crate) step: u64,
     pub(crate) items: VecMap<u64, Item>,
     reruns: VecMap<u64, Item>,
+    /// The items that were repeated in a closed queue.
+    pub(crate) next_runs: Vec<(u64, Item)>,
     pub(crate) capacity: usize,
+    pub(crate) max_attempts: Option<u32>,
     /// The workers whose requests fail when the queue is empty.
     pub(crate) until_empty: Vec<usize>,
     pub(crate) claims: Vec<Claim>,
@@ -82,11 +98,11 @@ impl Model {
         priority: u8,
         delay: u64,
         term: Option<u64>,
+        attempts: u32,
         rerun: bool,
     ) -> Result<(), PushError<u64>> {
         let (value, stage) = (self.step, self.after(delay));
-        let mut item =
-            Item { value, drops: 0, priority, term, attempts: 0, last_error: None, stage };
+        let mut item = Item { value, drops: 0, priority, term, attempts, last_error: None, stage };
         match self.items.get(&key).map(|old| (&old.stage, old.priority)) {
             _ if self.is_closed => return Err(PushError::Closed(value)),
             Some((Stage::Buried, _)) if !rerun => return Err(PushError::Buried(value)),
@@ -142,12 +158,26 @@ impl Model {
         self.is_drained || self.is_closed && self.len() == 0
     }
 
+    /// Buries the long retries, if a request of a batch has nothing else to wait for.
+    fn end_batch(&mut self) {
+        let is_batch =
+            |(_, worker): &(usize, usize)| self.is_closed || self.until_empty.contains(worker);
+        let is_given_up = |item: &Item| matches!(item.stage, Stage::LongRetry(_) | Stage::Buried);
+        if !self.is_drained
+            && self.waiting.iter().any(is_batch)
+            && self.items.values().all(is_given_up)
+        {
+            self.items.values_mut().for_each(|item| item.stage = Stage::Buried);
+        }
+    }
+
     /// Returns what the request that is first in line gets now, if it gets anything.
     pub(crate) fn next_answer(&mut self) -> Option<(usize, Answer)> {
         let ended = |(_, worker): &(usize, usize)| self.ended_workers[*worker];
         if let Some(at) = self.waiting.iter().position(ended) {
             return self.waiting.remove(at).map(|(request, _)| (request, Answer::WorkerEnded));
         }
+        self.end_batch();
         let answer = match () {
             () if self.is_over() => Answer::Closed,
             () if self.is_any_ready() => Answer::Item,
@@ -210,13 +240,16 @@ impl Model {
     }
 
     pub(crate) fn repeat(&mut self, claim: usize, delay: u64) -> bool {
-        if !self.is_current(claim) || self.is_closed && !self.is_drained {
+        let key = self.claims[claim].key;
+        if !self.is_current(claim) || self.reruns.get(&key).is_some() {
             return self.finish(claim);
         }
         let stage = self.after(delay);
-        let item = self.items.get_mut(&self.claims[claim].key).unwrap();
+        let item = self.items.get_mut(&key).unwrap();
         (item.stage, item.attempts, item.drops, item.last_error) = (stage, 0, 0, None);
-        self.start_rerun(claim);
+        if self.is_closed {
+            self.next_runs.push((key, self.items.remove(&key).unwrap()));
+        }
         self.claims[claim].ended = Some(Cause::Released);
         true
     }
@@ -238,8 +271,12 @@ impl Model {
         let item = self.items.get_mut(&self.claims[claim].key).unwrap();
         item.attempts += 1;
         item.last_error = Some(error);
-        let again = stage.filter(|_| item.attempts < MAX_ATTEMPTS);
-        item.stage = again.unwrap_or(Stage::Buried);
+        let is_long = self.max_attempts.is_none() && item.attempts >= BATCH_ATTEMPTS;
+        let has_attempts = item.attempts < self.max_attempts.unwrap_or(DEFAULT_ATTEMPTS);
+        item.stage = match stage.filter(|_| has_attempts) {
+            Some(Stage::Delayed(until)) if is_long => Stage::LongRetry(until),
+            again => again.unwrap_or(Stage::Buried),
+        };
         item.drops = 0;
         self.start_rerun(claim);
     }
@@ -303,7 +340,7 @@ impl Model {
     pub(crate) fn settle(&mut self) {
         let (now, step) = (self.now, self.step);
         for item in self.items.values_mut() {
-            if matches!(item.stage, Stage::Delayed(until) if until <= now) {
+            if item.stage.delayed_until().is_some_and(|until| until <= now) {
                 item.stage = Stage::Ready(step);
             }
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::claims::PushOptions;
+use leasehold::claims::{NextError, PushOptions};
 
 use super::{Queue, claim, ready};
 use crate::support::{TERM, TICK, Task};
@@ -45,6 +45,19 @@ fn delays_priorities_and_attempts_survive_restarts() {
     assert_eq!(queue.jobs.stats().ready, 0);
     queue.world.jump(TICK);
     assert_eq!(ready(&worker), [2]);
+}
+
+#[test]
+fn a_periodic_job_that_runs_between_close_and_drain_is_saved() {
+    let queue = Queue::with(1);
+    let worker = queue.worker("ann");
+    queue.jobs.close();
+    claim(&worker).repeat_in(MONTH).unwrap();
+    assert_eq!(worker.next().wait().unwrap_err(), NextError::Closed);
+
+    queue.world.jump(TERM);
+    let saved = queue.jobs.drain().wait();
+    assert_eq!(Vec::from_iter(saved.iter().map(|job| (job.key, job.delay))), [(1, MONTH - TERM)]);
 }
 
 #[test]

@@ -8,13 +8,14 @@ use fastrand::Rng;
 use leasehold::Reply;
 use leasehold::claims::{Claim, NextError, PushOptions, Unfinished, Worker};
 
-use crate::patterns::claims::model::{Answer, MAX_ATTEMPTS, Model, Stage, TERM};
+use crate::patterns::claims::model::{Answer, Item, Model, Stage, TERM};
 use crate::patterns::claims::{Jobs, Queue};
 use crate::support::Task;
 use crate::support::schedules::{for_each_seed, forget};
 
 const STEPS: usize = 60;
 const KEYS: usize = 6;
+const MAX_ATTEMPTS: u32 = 4;
 
 fn ticks(ticks: u64) -> Duration {
     Duration::from_micros(ticks)
@@ -44,12 +45,18 @@ impl Simulation {
         let is_shared = seed % 2 == 1;
         let queue = if is_shared { Queue::of_leases() } else { Queue::new() };
         let capacity = 2 + (seed / 2) as usize % KEYS;
+        let mut random = Rng::with_seed(seed);
+        let max_attempts = random.bool().then_some(MAX_ATTEMPTS);
+        let mut jobs = queue.jobs.clone().max_capacity(capacity);
+        if let Some(attempts) = max_attempts {
+            jobs = jobs.max_attempts(attempts);
+        }
         let mut simulation = Self {
-            jobs: queue.jobs.clone().max_attempts(MAX_ATTEMPTS).max_capacity(capacity),
+            jobs,
             queue,
             is_shared,
             model: Model::default(),
-            random: Rng::with_seed(seed),
+            random,
             workers: Vec::new(),
             requests: Vec::new(),
             claims: Vec::new(),
@@ -57,6 +64,7 @@ impl Simulation {
             left: None,
         };
         simulation.model.capacity = capacity;
+        simulation.model.max_attempts = max_attempts;
         simulation.model.until_empty = vec![2, 4];
         for _ in 0..3 {
             let worker = simulation.new_worker();
@@ -82,10 +90,18 @@ impl Simulation {
         if let Some(term) = term {
             options = options.term(ticks(term));
         }
+        // Few items would reach the default limits in so short a schedule.
+        let restored = if self.model.max_attempts.is_some() {
+            [0, 0, 0, 0, 2, 9]
+        } else {
+            [0, 4, 5, 5, 18, 19]
+        };
+        let attempts = restored[self.random.usize(..6)];
+        options = options.failed_attempts(attempts);
         let rerun = self.random.bool();
         let options = if rerun { options.rerun() } else { options };
         let pushed = self.jobs.push_with(key, self.model.step, options);
-        assert_eq!(pushed, self.model.push(key, priority, delay, term, rerun));
+        assert_eq!(pushed, self.model.push(key, priority, delay, term, attempts, rerun));
     }
 
     fn ask(&mut self) {
@@ -213,8 +229,7 @@ impl Simulation {
                 self.workers[number] = self.new_worker();
             }
             10..12 => {
-                let is_buried =
-                    |item: &crate::patterns::claims::model::Item| item.stage == Stage::Buried;
+                let is_buried = |item: &Item| item.stage == Stage::Buried;
                 let buried = self.model.items.get(&key).is_some_and(is_buried);
                 assert_eq!(self.jobs.unbury(key), buried);
                 if buried {
@@ -223,9 +238,7 @@ impl Simulation {
                 }
             }
             12..14 => {
-                let is_claimed = |item: &crate::patterns::claims::model::Item| {
-                    matches!(item.stage, Stage::Claimed(_))
-                };
+                let is_claimed = |item: &Item| matches!(item.stage, Stage::Claimed(_));
                 let free = self.model.items.get(&key).is_some_and(|item| !is_claimed(item));
                 assert_eq!(self.jobs.remove(key).is_some(), free);
                 if free {
@@ -303,7 +316,7 @@ impl Simulation {
         assert_eq!(stats.buried, count(|stage| *stage == Stage::Buried));
         if self.left.is_none() {
             assert_eq!(stats.ready, count(|stage| matches!(stage, Stage::Ready(_))));
-            assert_eq!(stats.delayed, count(|stage| matches!(stage, Stage::Delayed(_))));
+            assert_eq!(stats.delayed, count(|stage| stage.delayed_until().is_some()));
         }
     }
 
@@ -326,10 +339,19 @@ impl Simulation {
 
     /// Compares what a drained queue has returned.
     fn finish(self, left: Vec<Unfinished<u64, u64>>) {
-        let mut left: Vec<_> = left.into_iter().map(|item| (item.key, item.attempts)).collect();
+        let saved =
+            |it: Unfinished<u64, u64>| (it.key, *it.item, it.attempts, it.priority, it.delay);
+        let mut left = Vec::from_iter(left.into_iter().map(saved));
         left.sort_unstable();
+
+        let modelled = |key: u64, item: &Item| {
+            let delay = item.stage.delayed_until().unwrap_or(0).saturating_sub(self.model.now);
+            (key, item.value, item.attempts, item.priority, ticks(delay))
+        };
         let open = self.model.items.iter().filter(|(_, item)| item.stage != Stage::Buried);
-        let expected: Vec<_> = open.map(|(key, item)| (*key, item.attempts)).collect();
+        let mut expected = Vec::from_iter(open.map(|(key, item)| modelled(*key, item)));
+        expected.extend(self.model.next_runs.iter().map(|(key, item)| modelled(*key, item)));
+        expected.sort_unstable();
         assert_eq!(left, expected);
         drop((self.claims, self.requests));
         assert!(self.queue.world.table.is_empty());

@@ -106,16 +106,19 @@ impl<K: Key, T> State<K, T> {
     /// Schedules the next run of an item that has succeeded, behind the other items of its group.
     fn repeat(&mut self, id: usize, delay: Duration) {
         self.totals.finished += 1;
-        // The workers of a closed queue would never stop. A drained one returns the item for saving.
-        if self.is_closed && !self.is_stopped {
-            return self.discard(id);
-        }
+        let at = self.after(delay);
         let entry = &mut self.entries[id];
         entry.forget_failures();
+        // If it stayed in a closed queue, the workers would never stop.
+        if self.is_closed {
+            entry.since = at;
+            let entry = self.remove(id);
+            return self.next_runs.push(entry);
+        }
         if let Some(group) = entry.item.options.group {
             self.advance_group(group, id);
         }
-        self.schedule(id, self.after(delay));
+        self.schedule(id, at);
     }
 
     /// Counts a failed attempt. Buries the item unless there is a tick for its retry.
