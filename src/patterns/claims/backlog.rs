@@ -78,10 +78,12 @@ impl Backlog {
             || self.has_delayed() && self.first_delay().is_some_and(|end| end <= self.horizon)
     }
 
-    /// Returns whether no item is ready, and all that are delayed are long retries.
+    /// Returns whether all items are long retries that end after `now`, which the horizon may not have reached yet.
     #[inline]
-    pub(super) fn has_only_long_retries(&self) -> bool {
-        self.long_retries.len() == self.delayed && !self.has_ready()
+    pub(super) fn has_only_long_retries(&self, now: u64) -> bool {
+        self.immediate == 0
+            && self.long_retries.len() == self.delayed
+            && self.first_delay().is_some_and(|end| end > now)
     }
 
     /// Returns the earliest tick at which a delay ends, or has ended.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold::claims::{NextError, PushError, PushOptions};
 
 use super::{Queue, claim};
-use crate::support::TERM;
+use crate::support::{TERM, Task};
 
 /// Runs this test in a child process, unless this is one. That hides the line that each burial writes to standard error.
 fn has_run_in_a_child() -> bool {
@@ -75,6 +75,20 @@ fn a_batch_that_ends_during_an_outage_discards_none_of_its_jobs() {
         let metrics = queue.jobs.metrics();
         assert_eq!((metrics.buried, metrics.discarded), (JOBS, 0));
     }
+}
+
+#[test]
+fn a_batch_keeps_its_place_if_a_long_retry_ends_while_a_claim_expires() {
+    let queue = Queue::new();
+    let worker = queue.worker("ann");
+    queue.jobs.push_with(1, 1, PushOptions::new().failed_attempts(5)).unwrap();
+    queue.jobs.push_with(2, 2, PushOptions::new().failed_attempts(19)).unwrap();
+    claim(&worker).retry_in(2 * TERM, "failed").unwrap();
+    let _hangs = claim(&worker);
+    let mut first = Task::waiting(worker.next().until_empty());
+    let _second = Task::waiting(worker.next());
+    queue.world.jump(3 * TERM);
+    assert_eq!(*first.run().unwrap().unwrap().key(), 1);
 }
 
 #[test]

@@ -52,7 +52,7 @@ impl<K: Key, T> State<K, T> {
         !self.backlog.long_retries.is_empty()
             && (until_empty || self.is_closed)
             && self.claimed_count == 0
-            && self.backlog.has_only_long_retries()
+            && self.backlog.has_only_long_retries(self.now)
     }
 
     /// Buries some of the items that a stuck batch would wait for.
