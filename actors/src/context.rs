@@ -153,8 +153,10 @@ impl<A: Actor> Context<A> {
     /// While the timer is set, the actor is neither stopped as idle nor evicted.
     ///
     /// The timer belongs to the key. After a failure, a successor starts and inherits it, without the changes of the step
-    /// that failed. It ends with a stop or a shutdown, so it does not outlive the process. It is
-    /// [dropped](crate::FailureKind::TimerDropped) once `start` or `on_timer` has failed for an hour.
+    /// that failed. In `start`, use [`set_timer_if_sooner`](Self::set_timer_if_sooner), or each failure postpones the timer.
+    ///
+    /// It ends with a stop or a shutdown, so it does not outlive the process. It is
+    /// [dropped](crate::FailureKind::TimerDropped) once `start` or `on_timer` has been retried for an hour.
     pub fn set_timer(&self, delay: Duration) {
         self.state.lock().plan.timer = Some(after(delay));
     }

@@ -18,17 +18,40 @@ pub(crate) const RETRY_LIMIT: Duration = Duration::from_secs(3_600);
 #[derive(Default)]
 pub(crate) struct Streaks {
     start: Option<Instant>,
-    timer: Option<Instant>,
+    timer: Option<TimerStreak>,
     /// The first failed start that the unread one-way messages have waited for.
     messages: Option<Instant>,
 }
 
+struct TimerStreak {
+    since: Instant,
+    last_failure: Instant,
+}
+
+impl TimerStreak {
+    /// Records the failure of a run that was due at `due`, and returns for how long the timer has been failing.
+    fn record_failure(&mut self, due: Instant, now: Instant) -> Duration {
+        // A pause beyond the longest backoff is a step's own `set_timer`. Nothing was retried in it, so it does not count.
+        self.since += due.saturating_duration_since(self.last_failure + BACKOFF_MAX);
+        self.last_failure = now;
+        now - self.since
+    }
+}
+
 impl Streaks {
-    /// Records a failure, and returns for how long that step has been failing.
-    pub(crate) fn record_failure(&mut self, step: Step, now: Instant) -> Duration {
+    /// Records a failure, and returns for how long that step has been failing. `timer` is the key's timer.
+    pub(crate) fn record_failure(
+        &mut self,
+        step: Step,
+        timer: Option<Instant>,
+        now: Instant,
+    ) -> Duration {
         match step {
             Step::Start => now - *self.start.get_or_insert(now),
-            Step::Timer => now - *self.timer.get_or_insert(now),
+            Step::Timer => {
+                let first = TimerStreak { since: now, last_failure: now };
+                self.timer.get_or_insert(first).record_failure(timer.unwrap_or(now), now)
+            }
             Step::Message | Step::Stop | Step::Waiting => Duration::ZERO,
         }
     }

@@ -82,7 +82,7 @@ impl<A: Actor> Set<A> {
     ) -> Handover<A> {
         let now = Instant::now();
         let streaks = state.streaks.get_or_insert_default();
-        let failing_for = streaks.record_failure(step, now);
+        let failing_for = streaks.record_failure(step, state.timer, now);
         let mut delay = backoff(failing_for, hash);
 
         // 1. The timer. If it has failed itself, it waits even if a message starts the successor earlier.

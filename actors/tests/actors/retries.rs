@@ -129,10 +129,47 @@ fn failures_that_are_hours_apart_do_not_drop_a_timer() {
 }
 
 #[test]
+fn the_time_by_which_a_step_postpones_a_failed_timer_does_not_count_as_failing() {
+    paused_for(6 * HOUR, async {
+        let actors = for_hours();
+        actors.shared().script("a", Step::Start, Act::SetTimer(2 * HOUR));
+        actors.shared().script("a", Step::Timer, Act::Fail);
+        actors.send("a", Act::Nothing).unwrap();
+        sleep(3 * HOUR).await;
+
+        // The timer has failed once, and its successor has postponed it. Now it fails a second time, and then succeeds.
+        actors.shared().script(
+            "a",
+            Step::Start,
+            Act::run(|cx| {
+                cx.shared().script("a", Step::Timer, Act::Note(1));
+            }),
+        );
+        sleep(2 * HOUR).await;
+        assert_eq!(actors.shared().dropped_timers("a"), []);
+        assert_eq!(actors.shared().notes("a"), [1]);
+    });
+}
+
+#[test]
+fn a_failing_timer_that_each_start_sets_again_backs_off_and_is_dropped() {
+    paused_for(2 * HOUR, async {
+        let actors = for_hours();
+        let origin = Instant::now();
+        actors.shared().script("a", Step::Start, Act::SetTimer(Duration::ZERO));
+        actors.shared().script("a", Step::Timer, Act::Fail);
+        actors.send("a", Act::Nothing).unwrap();
+        sleep(HOUR + secs(12)).await;
+        assert_backs_off(&actors.shared().times("a", Event::Timer, origin));
+        assert_eq!(actors.shared().dropped_timers("a"), [KeptFailing]);
+    });
+}
+
+#[test]
 fn a_timer_does_not_inherit_the_failures_of_one_that_was_stopped() {
     paused_for(2 * HOUR, async {
         let actors = for_hours();
-        actors.shared().script("a", Step::Start, Act::SetTimer(secs(60)));
+        actors.shared().script("a", Step::Start, Act::SetTimer(secs(1)));
         actors.shared().script("a", Step::Timer, Act::Fail);
         actors.send("a", Act::Nothing).unwrap();
         sleep(HOUR).await;

@@ -84,8 +84,9 @@ struct State {
     retry: Option<Window>,
     /// The first of the failed starts since the last successful one.
     start_fails_since: Option<Duration>,
-    /// The first of the failed runs of the timer.
+    /// The first of the failed runs of the timer, plus the time by which steps have postponed the further ones.
     timer_fails_since: Option<Duration>,
+    last_timer_failure: Duration,
     /// When the unread messages have waited long enough for a `start` that fails.
     patience_ends: Option<Duration>,
     /// The last failure must be followed by these reports, with `KeptFailing`.
@@ -369,6 +370,13 @@ impl Model<'_> {
         // A stop on purpose ends the timer, even if the instance fails first.
         if std::mem::take(&mut state.has_failing_stop) || state.plan.wants_stop {
             state.plan = Plan::default();
+        }
+
+        if step == Step::Timer {
+            if let (Some(since), Some(timer)) = (&mut state.timer_fails_since, state.plan.timer) {
+                *since += timer.latest.saturating_sub(state.last_timer_failure + secs(10));
+            }
+            state.last_timer_failure = now;
         }
 
         // The backoff is as long as this step has been failing, with jitter.
