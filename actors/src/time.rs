@@ -78,3 +78,19 @@ pub(crate) fn poll_budget(cx: &mut task::Context<'_>) -> Poll<()> {
     budget.made_progress();
     Poll::Ready(())
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    /// Only some versions of tokio show the effect of a more distant one.
+    #[tokio::test(start_paused = true)]
+    async fn no_alarm_is_more_than_a_year_ahead() {
+        let sleep = pin!(sleep(Duration::ZERO));
+        let mut alarm = Alarm::new(sleep);
+        alarm.set(after(Duration::MAX), &mut task::Context::from_waker(task::Waker::noop()));
+        assert_eq!(alarm.sleep.deadline(), Instant::now() + YEAR);
+    }
+}
