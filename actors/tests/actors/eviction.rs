@@ -132,7 +132,7 @@ async fn start_a_slow_victim(actors: &Actors<Probe>) {
 }
 
 #[test]
-fn an_evicted_instance_accepts_no_message_without_a_place_for_it() {
+fn an_evicted_instance_accepts_no_message_without_a_slot_for_it() {
     paused(async {
         let actors = build(builder().max_actors(1));
         start_a_slow_victim(&actors).await;
@@ -163,7 +163,7 @@ fn a_message_to_an_evicted_instance_evicts_another_one() {
 }
 
 #[test]
-fn the_successor_of_a_victim_keeps_its_place_and_the_evicting_key_gets_another() {
+fn the_successor_of_a_victim_keeps_its_slot_and_the_evicting_key_gets_another() {
     paused(async {
         let actors = build(builder().max_actors(2));
         start_a_slow_victim(&actors).await;
@@ -181,7 +181,7 @@ fn the_successor_of_a_victim_keeps_its_place_and_the_evicting_key_gets_another()
 }
 
 #[test]
-fn a_key_that_has_evicted_takes_the_first_place_that_becomes_free() {
+fn a_key_that_has_evicted_takes_the_first_slot_that_becomes_free() {
     paused(async {
         for ending in [Act::Stop, Act::Fail] {
             let actors = build(builder().max_actors(2));
@@ -207,7 +207,7 @@ fn a_key_that_has_evicted_takes_the_first_place_that_becomes_free() {
 }
 
 #[test]
-fn a_key_gets_the_place_of_its_own_victim_before_an_earlier_key() {
+fn a_key_gets_the_slot_of_its_own_victim_before_an_earlier_key() {
     paused(async {
         let actors = build(builder().max_actors(2));
         start_a_slow_victim(&actors).await;
@@ -221,7 +221,7 @@ fn a_key_gets_the_place_of_its_own_victim_before_an_earlier_key() {
 #[test]
 fn a_key_that_a_victim_calls_does_not_wait_for_that_victim() {
     paused(async {
-        for frees_a_place in [false, true] {
+        for frees_a_slot in [false, true] {
             let actors = build(builder().max_actors(3));
             actors.shared().script(
                 "victim",
@@ -233,7 +233,7 @@ fn a_key_that_a_victim_calls_does_not_wait_for_that_victim() {
                 sleep(ms(1)).await;
             }
             actors.send("new", Act::Wait(secs(60))).unwrap();
-            if frees_a_place {
+            if frees_a_slot {
                 actors.stop("b").await.unwrap();
             }
             sleep(ms(20)).await;
@@ -243,7 +243,7 @@ fn a_key_that_a_victim_calls_does_not_wait_for_that_victim() {
 }
 
 #[test]
-fn a_shutdown_leaves_no_place_to_a_key_that_it_has_cancelled() {
+fn a_shutdown_leaves_no_slot_to_a_key_that_it_has_cancelled() {
     paused(async {
         // The order in which the two keys are cancelled is random.
         for _ in 0..20 {
@@ -258,7 +258,7 @@ fn a_shutdown_leaves_no_place_to_a_key_that_it_has_cancelled() {
 }
 
 #[test]
-fn dropping_the_runtime_cancels_thousands_of_keys_that_wait_for_places() {
+fn dropping_the_runtime_cancels_thousands_of_keys_that_wait_for_slots() {
     let actors = paused(async {
         let actors = build(builder().max_actors(3_000));
         for number in 0..3_000 {
@@ -290,7 +290,7 @@ fn a_first_sender_that_is_overtaken_at_any_hash_of_its_key_evicts_nobody() {
 }
 
 #[test]
-fn a_key_that_has_evicted_does_not_start_before_a_place_is_free() {
+fn a_key_that_has_evicted_does_not_start_before_a_slot_is_free() {
     paused(async {
         let actors = build(builder().max_actors(1));
         start_a_slow_victim(&actors).await;
@@ -301,7 +301,7 @@ fn a_key_that_has_evicted_does_not_start_before_a_place_is_free() {
 }
 
 #[test]
-fn a_victim_that_fails_in_on_stop_still_gives_up_its_place() {
+fn a_victim_that_fails_in_on_stop_still_gives_up_its_slot() {
     paused(async {
         for ending in [Act::Fail, Act::Panic, Act::Hang] {
             let actors = build(builder().max_actors(1));
