@@ -5,8 +5,8 @@
 //!   thread spawns an empty task. That wakes another worker, which takes over the timers and sockets when it parks again.
 //! - **A starved global queue.** Timers wake idle actors in bursts, which overflow a worker's queue into the global one. A
 //!   worker rarely polls that while it has tasks of its own, such as callers and the actors that they start. So actors would
-//!   start faster than they stop, and the supervisor would wait behind them all. A task that the thread wakes joins the
-//!   global queue, so a start can take its turn there.
+//!   start faster than they stop, and the supervisor would wait behind them all. A task that the thread spawns joins the
+//!   global queue. So a start takes its turn there by waiting for such a task.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -74,7 +74,7 @@ impl Watchdog {
         self.stamp().0 >= stamp.0 + u64::from(TICKS_PER_TERM)
     }
 
-    /// If a task that is spawned now would overtake a long global queue, returns a future that moves it to the back of that.
+    /// If a task that is spawned now would overtake a long global queue, returns a future that waits for its turn in that.
     pub(crate) fn wait_for_backlog(&self) -> Option<BoxFuture<'static, ()>> {
         let wakers = self.wakers.as_ref()?;
         // What is spawned outside a task joins the global queue anyway.
@@ -95,7 +95,8 @@ fn run(runtime: &Handle, period: Duration, ticks: &AtomicU64, wakers: &mpsc::Rec
         let next_tick = Instant::now() + period;
         while let Some(left) = next_tick.checked_duration_since(Instant::now()) {
             match wakers.recv_timeout(left) {
-                Ok(waker) => waker.wake(),
+                // A direct wake could come while the task is still being polled, and its worker would then keep it.
+                Ok(waker) => drop(runtime.spawn(async move { waker.wake() })),
                 Err(RecvTimeoutError::Timeout) => break,
                 Err(RecvTimeoutError::Disconnected) => return,
             }
