@@ -204,7 +204,7 @@ fn each_failed_attempt_of_a_runner_and_its_burial_are_emitted() {
         let runner = jobs.runner("ann", TERM).backoff(Duration::ZERO..=Duration::ZERO);
         let running = runner.until_empty().spawn_threads(|job| match *job.item() {
             "fails" => Err(Box::<dyn std::error::Error>::from("no\nluck")),
-            "is invalid" => Err(job.permanent("invalid").into()),
+            "is invalid" => Err(leasehold::runner::Permanent::new("invalid").into()),
             _ => Ok(()),
         });
         running.unwrap().wait().unwrap();

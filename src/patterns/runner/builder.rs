@@ -72,7 +72,7 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
     ///
     /// The delay starts at the lower bound and doubles with each failed attempt. Jitter adds up to half. Delays that
     /// would exceed the upper bound are spread over the third below it. With a lower bound of zero, the first retry is
-    /// immediate and the second comes after 10 ms. A handler can choose another delay with [`Job::retry_in`].
+    /// immediate and the second comes after 10 ms. A handler can choose another delay with [`RetryIn`](super::RetryIn).
     pub fn backoff(mut self, delays: RangeInclusive<Duration>) -> Self {
         (self.settings.backoff.min, self.settings.backoff.max) = delays.into_inner();
         self

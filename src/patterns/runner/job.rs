@@ -7,7 +7,6 @@ use core::time::Duration;
 use super::backend::Delivery;
 use super::claim_cell::{AnyClaim, Publish};
 use super::renew_until::RenewUntil;
-use super::retry::{BoxError, Permanent, RetryIn};
 use crate::id::Token;
 use crate::leases::{Lost, Reply};
 use crate::sync::std_arc::Arc;
@@ -55,47 +54,6 @@ impl<T, K> Job<T, K> {
     #[must_use]
     pub fn last_error(&self) -> Option<&str> {
         self.0.last_error.as_deref()
-    }
-
-    /// Returns `error` as a [`Permanent`] one. If the handler returns that, the job is buried instead of retried.
-    #[must_use = "return the error from the handler"]
-    pub fn permanent(&self, error: impl Into<BoxError>) -> Permanent {
-        Permanent::new(error)
-    }
-
-    /// Returns `error` with a delay. If the handler returns that, the job is retried `delay` later. This replaces the
-    /// [backoff](super::Runner::backoff) for this attempt alone, without its jitter or bounds.
-    ///
-    /// The attempt counts, so the job is buried if it was the last. A [permanent](Permanent) error,
-    /// [`give_back`](Self::give_back), a revocation and a pending rerun each override the delay.
-    ///
-    /// Any delay is valid. With zero, the job goes behind the ready ones. With [`Duration::MAX`], it stays delayed until
-    /// you remove or rerun it. The rest of its ordering group waits for it, and so do
-    /// [`until_empty`](super::Runner::until_empty) and the workers of a closed in-process queue. So cap a delay that comes
-    /// from a server that you do not trust.
-    ///
-    /// On PostgreSQL, also give the delay a minimum. Attempts do not count while the database cannot write, so a job with
-    /// no delay then runs in a tight loop.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::runner::Job;
-    /// use std::time::Duration;
-    /// # struct Response { retry_after: Option<Duration> }
-    /// # fn post(_url: &str) -> Response { Response { retry_after: None } }
-    ///
-    /// fn notify(job: Job<String>) -> Result<(), Box<dyn std::error::Error>> {
-    ///     if let Some(delay) = post(job.item()).retry_after {
-    ///         return Err(job.retry_in(delay, "rate limited").into());
-    ///     }
-    ///     Ok(())
-    /// }
-    /// ```
-    #[must_use = "return the error from the handler"]
-    #[doc(alias = "retry_after")]
-    pub fn retry_in(&self, delay: Duration, error: impl Into<BoxError>) -> RetryIn {
-        RetryIn { delay, error: error.into() }
     }
 
     /// Makes the job run again, `delay` after the handler has returned `Ok`. That run has the same item and all its attempts.

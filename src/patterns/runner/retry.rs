@@ -9,7 +9,7 @@ use core::time::Duration;
 
 use crate::sync::locals;
 
-pub(super) type BoxError = Box<dyn Error + Send + Sync>;
+type BoxError = Box<dyn Error + Send + Sync>;
 
 locals! {
     /// What the errors that this thread has displayed ask for.
@@ -71,13 +71,51 @@ impl Error for Permanent {
     }
 }
 
-/// An error that sets the delay before its job's next attempt. Created by [`Job::retry_in`](super::Job::retry_in).
+/// An error that sets the delay before its job's next attempt. That replaces the [backoff](super::Runner::backoff) for
+/// this attempt alone, without its jitter or bounds.
 ///
-/// Like a [`Permanent`], it counts only if the handler returns it, alone or inside another error.
+/// Like a [`Permanent`], it counts only if the handler returns it, alone or inside an error that displays it. It has no
+/// effect once it is converted to a `String`.
+///
+/// The attempt counts, so the job is buried if it was the last. A permanent error, [`give_back`](super::Job::give_back),
+/// a revocation and a pending rerun each override the delay.
+///
+/// # Example
+///
+/// ```
+/// use leasehold::runner::{Job, RetryIn};
+/// use std::time::Duration;
+/// # struct Response { retry_after: Option<Duration> }
+/// # fn post(_url: &str) -> Response { Response { retry_after: None } }
+///
+/// fn notify(job: Job<String>) -> Result<(), Box<dyn std::error::Error>> {
+///     if let Some(delay) = post(job.item()).retry_after {
+///         return Err(RetryIn::new(delay, "rate limited").into());
+///     }
+///     Ok(())
+/// }
+/// ```
 #[derive(Debug)]
+#[doc(alias("retry_after", "retry_in"))]
 pub struct RetryIn {
-    pub(super) delay: Duration,
-    pub(super) error: BoxError,
+    delay: Duration,
+    error: BoxError,
+}
+
+impl RetryIn {
+    /// Wraps an error or a message, and keeps its text and its source.
+    ///
+    /// Any delay is valid. With zero, the job goes behind the ready ones. With [`Duration::MAX`], it stays delayed until
+    /// you remove or rerun it. The rest of its ordering group waits for it, and so can
+    /// [`until_empty`](super::Runner::until_empty) and the workers of a closed in-process queue. So cap a delay that comes
+    /// from a server that you do not trust.
+    ///
+    /// On PostgreSQL, also give the delay a minimum. Attempts do not count while the database cannot write, so a job with
+    /// no delay then runs in a tight loop.
+    #[must_use = "return the error from the handler"]
+    pub fn new(delay: Duration, error: impl Into<BoxError>) -> Self {
+        Self { delay, error: error.into() }
+    }
 }
 
 impl Display for RetryIn {

@@ -4,7 +4,7 @@ use std::future::ready;
 use std::time::Duration;
 
 use leasehold::claims::PushOptions;
-use leasehold::runner::Permanent;
+use leasehold::runner::{Permanent, RetryIn};
 
 use super::{Boxed, Job, Service, Work, fail, hang};
 use crate::patterns::claims::Queue;
@@ -19,8 +19,8 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 type Handler = fn(Job) -> Work;
 
-fn retry_in(job: &Job, delay: Duration) -> Work {
-    Box::pin(ready(Err(job.retry_in(delay, "rate limited").into())))
+fn retry_in(delay: Duration) -> Work {
+    Box::pin(ready(Err(RetryIn::new(delay, "rate limited").into())))
 }
 
 #[test]
@@ -29,7 +29,7 @@ fn each_attempt_counts_and_comes_exactly_after_the_delay() {
     for delay in [TICK, DAY] {
         let queue = Queue::with(JOBS);
         _ = queue.jobs.clone().max_attempts(5);
-        let mut service = Service::start(queue, |it| it, move |job| retry_in(&job, delay));
+        let mut service = Service::start(queue, |it| it, move |_| retry_in(delay));
         for attempts in 1..5 {
             assert_eq!(service.after(delay - TICK), [0, attempts * JOBS, 0]);
             let [_, retries, buried] = service.after(TICK);
@@ -47,8 +47,7 @@ fn a_delay_counts_only_for_its_attempt() {
         if job.attempt() > 1 {
             return fail(job);
         }
-        _ = job.retry_in(TICK, "discarded");
-        retry_in(&job, DAY)
+        retry_in(DAY)
     });
     assert_eq!(service.after(DAY - TICK), [0, 1, 0]);
     assert_eq!(service.after(TICK), [0, 2, 0]);
@@ -64,7 +63,7 @@ fn only_the_error_that_the_handler_returns_counts() {
     }
     let give_back: Handler = |job| {
         job.give_back();
-        retry_in(&job, DAY)
+        retry_in(DAY)
     };
     let cases: [(&str, Handler, [u64; 3]); 10] = [
         ("succeeds", |_| Box::pin(ready(Ok(()))), [1, 0, 0]),
@@ -72,11 +71,11 @@ fn only_the_error_that_the_handler_returns_counts() {
         ("panics", |_| planned_panic(), [1, 1, 0]),
         ("hangs", hang, [1, 1, 0]),
         ("gives back", give_back, [0, 0, 0]),
-        ("delays", |job| retry_in(&job, DAY), [0, 1, 0]),
-        ("delays twice", |job| returning(job.retry_in(TICK, job.retry_in(DAY, "no"))), [1, 1, 0]),
-        ("gives up", |job| returning(job.permanent("gone")), [0, 0, 1]),
-        ("delays that", |job| returning(job.retry_in(DAY, Permanent::new("gone"))), [0, 0, 1]),
-        ("wraps a delay", |job| returning(job.permanent(job.retry_in(DAY, "gone"))), [0, 0, 1]),
+        ("delays", |_| retry_in(DAY), [0, 1, 0]),
+        ("delays twice", |_| returning(RetryIn::new(TICK, RetryIn::new(DAY, "no"))), [1, 1, 0]),
+        ("gives up", |_| returning(Permanent::new("gone")), [0, 0, 1]),
+        ("delays that", |_| returning(RetryIn::new(DAY, Permanent::new("gone"))), [0, 0, 1]),
+        ("wraps a delay", |_| returning(Permanent::new(RetryIn::new(DAY, "gone"))), [0, 0, 1]),
     ];
     for (name, rest, expected) in cases {
         let mut service = Service::new(1, move |job| {
@@ -84,8 +83,8 @@ fn only_the_error_that_the_handler_returns_counts() {
                 return Box::pin(ready(Ok(())));
             }
             // Displaying an error, as a log does, changes nothing either.
-            assert_eq!(job.retry_in(DAY, "discarded").to_string(), "discarded");
-            assert_eq!(job.permanent("discarded").to_string(), "discarded");
+            assert_eq!(RetryIn::new(DAY, "discarded").to_string(), "discarded");
+            assert_eq!(Permanent::new("discarded").to_string(), "discarded");
             rest(job)
         });
         service.after(LIMIT);
@@ -96,8 +95,8 @@ fn only_the_error_that_the_handler_returns_counts() {
 #[test]
 fn extreme_delays_lose_no_job() {
     let mut service = Service::new(2, |job| match job.item() {
-        1 => retry_in(&job, Duration::ZERO),
-        _ => retry_in(&job, Duration::MAX),
+        1 => retry_in(Duration::ZERO),
+        _ => retry_in(Duration::MAX),
     });
     assert_eq!(service.after(Duration::ZERO), [0, 20, 1]);
     assert_eq!(service.after(1_000 * DAY), [0, 20, 1]);
@@ -111,7 +110,7 @@ fn extreme_delays_lose_no_job() {
 fn a_thread_chooses_its_delay() {
     let queue = Queue::with(1);
     let runner = queue.jobs.runner("ann", TERM).on_failure(|_| ());
-    let running = runner.spawn_threads(|job: Job| Err(job.retry_in(DAY, "rate limited")));
+    let running = runner.spawn_threads(|_: Job| Err(RetryIn::new(DAY, "rate limited")));
     eventually("the attempt fails", || queue.jobs.metrics().retries == 1);
     assert_eq!(running.unwrap().shutdown(TERM).wait().unwrap().failed, 1);
 

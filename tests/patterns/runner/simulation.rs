@@ -6,7 +6,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use fastrand::Rng;
-use leasehold::runner::Summary;
+use leasehold::runner::{Permanent, Summary};
 
 use super::{Boxed, Executor, Job, Work};
 use crate::patterns::claims::Queue;
@@ -117,7 +117,7 @@ async fn handle(log: Arc<Mutex<Log>>, job: Job) -> Result<(), Boxed> {
     match act {
         Act::Succeed | Act::Slow | Act::Wait => {}
         Act::Fail => return Err("failed".into()),
-        Act::Permanent => return Err(job.permanent("invalid").into()),
+        Act::Permanent => return Err(Permanent::new("invalid").into()),
         Act::Panic => planned_panic(),
         Act::Hang => std::future::pending().await,
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold::claims::Claims;
-use leasehold::runner::Job;
+use leasehold::runner::{Job, Permanent};
 use leasehold_postgres::claims::PushOptions;
 
 use crate::logged;
@@ -70,7 +70,7 @@ async fn a_dead_letter_has_the_cause_of_a_database_error() {
 async fn failed_attempts_and_burials_are_logged_as_those_of_the_in_process_queue() {
     let handler = |job: Job<String>| match job.item().as_str() {
         "fails" => Err(Box::<dyn std::error::Error>::from("no luck")),
-        "is invalid" => Err(job.permanent("invalid").into()),
+        "is invalid" => Err(Permanent::new("invalid").into()),
         _ => Ok(()),
     };
     let no_delay = Duration::ZERO..=Duration::ZERO;

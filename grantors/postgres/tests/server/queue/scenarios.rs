@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt;
 use leasehold::claims::NextError;
 use leasehold::metrics::Format;
-use leasehold::runner::Job;
+use leasehold::runner::{Job, Permanent, RetryIn};
 
 use super::{Claims, PushOptions, open, query, reply};
 use crate::support::{DEADLINE, LONG, eventually};
@@ -230,7 +230,7 @@ fn a_runner_retries_then_buries_and_the_metrics_show_it() {
         runner.until_empty().spawn_threads(|job: Job<u32>| match (job.item(), job.attempt()) {
             (1, _) | (2, 1) => Err(Box::<dyn std::error::Error>::from("failed")),
             (3, 1) => resume_unwind(Box::new(())),
-            (4, _) => Err(job.permanent("no use").into()),
+            (4, _) => Err(Permanent::new("no use").into()),
             _ => Ok(()),
         });
     let summary = running.unwrap().wait().unwrap();
@@ -252,8 +252,8 @@ fn only_the_error_that_a_handler_returns_counts() {
     push(&jobs, options, [1]);
     let runner = jobs.runner("ann", LONG).backoff(NOW..=NOW).on_failure(|_| ());
     let running = runner.until_empty().spawn_threads(|job: Job<u32>| {
-        drop(job.permanent("unused"));
-        drop(job.retry_in(Duration::MAX, "unused"));
+        drop(Permanent::new("unused"));
+        drop(RetryIn::new(Duration::MAX, "unused"));
         if job.attempt() == 1 { Err("transient") } else { Ok(()) }
     });
     let summary = running.unwrap().wait().unwrap();
@@ -326,12 +326,12 @@ fn a_slow_attempt_and_its_retry_publish_one_result() {
 
 #[tokio::test]
 async fn a_handler_chooses_its_delay_on_tasks_and_on_threads() {
-    fn handle(job: Job<u32>) -> Result<(), leasehold::runner::RetryIn> {
+    fn handle(job: Job<u32>) -> Result<(), RetryIn> {
         Err(match job.item() {
-            1 => job.retry_in(Duration::MAX, "never"),
-            2 => job.retry_in(NOW, "at once"),
-            3 => job.retry_in(SHORT * 5, "soon"),
-            _ => job.retry_in(NOW, job.permanent("gone")),
+            1 => RetryIn::new(Duration::MAX, "never"),
+            2 => RetryIn::new(NOW, "at once"),
+            3 => RetryIn::new(SHORT * 5, "soon"),
+            _ => RetryIn::new(NOW, Permanent::new("gone")),
         })
     }
     for on_threads in [false, true] {
