@@ -16,7 +16,7 @@ pub(crate) enum ShortList<T> {
 }
 
 impl<T: Copy> FromIterator<T> for ShortList<T> {
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn from_iter<I: IntoIterator<Item = T>>(source: I) -> Self {
         let mut source = source.into_iter();
         if source.size_hint().0 > INLINE {
