@@ -23,8 +23,12 @@ pub(crate) use self::dial::{Dial, dial};
 use self::login::Login;
 pub(crate) use self::settings::Settings;
 use crate::error::ConnectError;
+use crate::logging::warn_always;
 use crate::migration::{self, Installed};
 use crate::schema::Schema;
+
+/// The SQLSTATE of the warning with which `bury_lost` reports a burial.
+const BURIAL: &str = "LH003";
 
 /// What a connection reports by itself.
 pub(crate) enum News {
@@ -53,8 +57,14 @@ impl Link {
     fn new((client, mut messages): LoggedIn, number: u64, report: Listener) -> Self {
         let driver = tokio::spawn(async move {
             while let Some(Ok(message)) = messages.next().await {
-                if let AsyncMessage::Notification(notification) = message {
-                    report(News::Notification(notification.payload().into()));
+                match message {
+                    AsyncMessage::Notification(notification) => {
+                        report(News::Notification(notification.payload().into()));
+                    }
+                    AsyncMessage::Notice(notice) if notice.code().code() == BURIAL => {
+                        warn_always(notice.message(), || ());
+                    }
+                    _ => {}
                 }
             }
             report(News::Lost(number));

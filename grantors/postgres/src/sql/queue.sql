@@ -439,12 +439,18 @@ RETURNS boolean LANGUAGE sql IMMUTABLE AS
 
 -- Applies what follows from ended claims: promotes follow-ups, and buries items that were lost in their last attempt.
 -- A logical subscriber gets these changes from its publisher. A duplicate key would stop the replication.
-CREATE OR REPLACE FUNCTION {schema}.bury_lost(of_space text) RETURNS void LANGUAGE sql AS $leasehold$
-    SELECT {schema}.settle(of_space) WHERE {schema}.is_replicated('{schema}.item') IS NOT TRUE;
-    WITH lapsed AS (
+-- No worker hears of these burials, so each raises the warning LH003, which the client logs.
+CREATE OR REPLACE FUNCTION {schema}.bury_lost(of_space text) RETURNS void LANGUAGE plpgsql AS $leasehold$
+DECLARE
+    job record;
+BEGIN
+    IF {schema}.is_replicated('{schema}.item') THEN
+        RETURN;
+    END IF;
+    PERFORM {schema}.settle(of_space);
+    FOR job IN WITH lapsed AS (
         SELECT i.ctid AS place, i.claim, i.key, i.attempts, i.token FROM {schema}.item i
             WHERE i.claim IS NOT NULL AND i.space = of_space AND i.due <= clock_timestamp()
-                AND {schema}.is_replicated('{schema}.item') IS NOT TRUE
                 AND CASE WHEN i.attempts >= i.max_attempts THEN NOT {schema}.is_batched(i.claim) AND (
                     -- `settle` may have skipped its refund.
                     SELECT r.claim FROM {schema}.pending_refund r WHERE r.space = i.space AND r.token = i.token LIMIT 1
@@ -455,7 +461,13 @@ CREATE OR REPLACE FUNCTION {schema}.bury_lost(of_space text) RETURNS void LANGUA
             ON CONFLICT (claim) DO NOTHING
     )
     UPDATE {schema}.item SET claim = NULL, due = 'infinity', last_error = {schema}.lost(holder)
-        WHERE ctid = ANY (ARRAY (SELECT l.place FROM lapsed l))
+        WHERE ctid = ANY (ARRAY (SELECT l.place FROM lapsed l)) RETURNING key, attempts, last_error
+    LOOP
+        RAISE WARNING 'job % of queue % was buried after attempt %: %', quote_literal({schema}.readable(job.key)),
+            quote_literal({schema}.readable(of_space)), job.attempts, {schema}.readable(job.last_error)
+            USING ERRCODE = 'LH003';
+    END LOOP;
+END
 $leasehold$;
 
 -- Counts the items of a queue, and returns for how long the oldest of the ready ones has been ready, in microseconds.

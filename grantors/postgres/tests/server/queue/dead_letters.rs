@@ -25,6 +25,20 @@ async fn a_program_without_a_logger_prints_its_burials() {
 }
 
 #[tokio::test]
+async fn a_burial_is_printed_if_a_count_finds_the_crashed_job_first() {
+    if let Some(jobs) = queue_of_program() {
+        return assert_eq!(jobs.stats().await.unwrap().buried, 1);
+    }
+    let [session] = Session::open("counted_burials").await;
+    let crashed = "SELECT push('', 'crashed', '', max_attempts => 1);
+        UPDATE item SET claim = md5('')::uuid, holder = 'bob', attempts = 1";
+    session.run(crashed).await;
+    let test = "dead_letters::a_burial_is_printed_if_a_count_finds_the_crashed_job_first";
+    let log = run_program(test, "counted_burials");
+    assert!(log.contains("job 'crashed' of queue '' was buried after attempt 1"), "{log}");
+}
+
+#[tokio::test]
 async fn a_push_of_a_buried_key_has_an_error_of_its_own_and_keeps_its_transaction() {
     let jobs = server().connect(LONG).name_space("buried key").claims().await.unwrap();
     jobs.push("k", "").await.unwrap();
