@@ -118,10 +118,6 @@ fn on_threads(report: &Report, pace: Pace, workload: &str, load: Load) {
         let _held = me.acquire_array(keys).wait().expect("the keys differ");
         load.compute();
     };
-    let with_relaxed_fifo = |keys| {
-        let _held = me.acquire_array(keys).relaxed_fifo().wait().expect("the keys differ");
-        load.compute();
-    };
     let with_lock = |keys| {
         let _held = lock.lock_all(keys).wait();
         load.compute();
@@ -133,7 +129,6 @@ fn on_threads(report: &Report, pace: Pace, workload: &str, load: Load) {
     };
     let mut sides = [
         Side::new("leases", |round| load.time_threads(round, with_leases)),
-        Side::new("relaxed", |round| load.time_threads(round, with_relaxed_fifo)),
         Side::new("lock", |round| load.time_threads(round, with_lock)),
         Side::new("dashmap", |round| load.time_threads(round, with_peer)),
     ];

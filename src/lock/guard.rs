@@ -13,6 +13,7 @@ use crate::key::Key;
 use crate::key::sited::Sited;
 use crate::leases::permits::{AcquireLock, SharedToken};
 use crate::leases::{Acquire, AcquireError, Holder, LockLease};
+use crate::sync::convoy::Backoff;
 
 /// The guard of one key. Other crates can neither name nor implement this.
 pub trait Single: Send + Locked<Lock = Inner<<Self as Single>::Key>> {
@@ -89,6 +90,11 @@ macro_rules! guard {
             #[inline(always)]
             fn limit(pending: &mut Self::Pending, limits: Limits) {
                 pending.set_limits(limits.timeout, limits.max_waiters);
+            }
+
+            #[inline(always)]
+            fn set_backoff(pending: &mut Self::Pending, backoff: Backoff) {
+                pending.set_backoff(backoff);
             }
 
             #[inline(always)]

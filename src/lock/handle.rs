@@ -39,7 +39,7 @@ pub struct KeyedLock<K = String>(Inner<K>);
 
 /// A read-write lock for each key, for threads and tasks. Otherwise it is like [`KeyedLock`].
 ///
-/// Readers and writers share one FIFO queue, so a waiting writer holds back later readers. A caller that reads a key
+/// Readers and writers share one FIFO queue, so a queued writer holds back later readers. A caller that reads a key
 /// twice can therefore deadlock, and a reader cannot upgrade. A writer can [downgrade](WriteGuard::downgrade).
 ///
 /// # Example
@@ -220,7 +220,7 @@ impl<K: Key> KeyedLock<K> {
     /// Returns a request for a key. Await it or [wait](Request::wait) for it to get the guard.
     ///
     /// Waiters are served in FIFO order. A thread that finds the key locked spins and sleeps briefly before it queues, and
-    /// can be overtaken meanwhile. See [`strict_fifo`](crate::Acquire::strict_fifo) for the reason.
+    /// can be overtaken meanwhile. [`strict_fifo`](Request::strict_fifo) turns that off.
     #[cfg_attr(not(debug_assertions), inline(always))]
     #[track_caller]
     pub fn lock(&self, key: impl IntoKey<K>) -> Request<'_, Guard<K>> {

@@ -18,6 +18,7 @@ use crate::key::Key;
 use crate::key::into_key::IntoKey;
 use crate::key::sited::Sited;
 use crate::leases::{AcquireError, Leases};
+use crate::sync::convoy::Backoff;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_once::OnceLock;
 
@@ -241,6 +242,11 @@ macro_rules! locked {
             #[inline(always)]
             fn limit((pending, _): &mut Self::Pending, limits: Limits) {
                 <$keys>::limit(pending, limits);
+            }
+
+            #[inline(always)]
+            fn set_backoff((pending, _): &mut Self::Pending, backoff: Backoff) {
+                <$keys>::set_backoff(pending, backoff);
             }
 
             #[inline(always)]

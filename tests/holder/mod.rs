@@ -35,6 +35,7 @@ mod several;
 mod shrinking;
 mod shutdown;
 mod simulation;
+mod starvation;
 mod terms;
 mod threads;
 mod transfers;

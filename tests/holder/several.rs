@@ -127,7 +127,7 @@ fn random_subsets_are_no_deadlock() {
                         let wanted: Vec<u64> = (0..1 + below(4)).map(|_| below(keys)).collect();
                         let distinct: HashSet<u64> = wanted.iter().copied().collect();
                         let all = me.acquire_all(wanted);
-                        let all = if below(2) == 0 { all.relaxed_fifo() } else { all };
+                        let all = if below(2) == 0 { all.strict_fifo() } else { all };
                         let granted = match below(4) {
                             // Dropped after a poll.
                             0 => {
@@ -161,7 +161,7 @@ fn random_subsets_are_no_deadlock() {
 #[test]
 fn a_thread_keeps_its_leases_while_it_waits() {
     keeps_its_leases_while_it_waits(|request| request);
-    keeps_its_leases_while_it_waits(AcquireAll::relaxed_fifo);
+    keeps_its_leases_while_it_waits(AcquireAll::strict_fifo);
 }
 
 fn keeps_its_leases_while_it_waits(configure: fn(AcquireAll<u64>) -> AcquireAll<u64>) {
@@ -332,30 +332,30 @@ fn is_waited_for(world: &World, key: u64) -> bool {
 }
 
 #[test]
-fn relaxed_fifo_returns_leases_in_the_listed_order_or_none() {
+fn a_thread_gets_leases_in_the_listed_order_or_none() {
     for world in [World::new(), World::shared()] {
         let me = world.holder("bob");
-        let leases = me.acquire_all((0..2_000).rev()).relaxed_fifo().wait().unwrap();
+        let leases = me.acquire_all((0..2_000).rev()).wait().unwrap();
         assert!(leases.iter().map(|lease| *lease.key()).eq((0..2_000).rev()));
         drop(leases);
 
         let _last = world.acquire("ann", 2);
         for limit in [Duration::ZERO, Duration::from_nanos(1), Duration::from_millis(1)] {
-            let late = me.acquire_array([2, 1]).relaxed_fifo().timeout(limit).wait();
+            let late = me.acquire_array([2, 1]).timeout(limit).wait();
             assert_eq!(late.unwrap_err(), AcquireError::TimedOut);
             assert!(world.is_free(1) && !is_waited_for(&world, 2));
         }
-        let rejected = me.acquire_array([1, 2]).relaxed_fifo().max_waiters(0).wait();
+        let rejected = me.acquire_array([1, 2]).max_waiters(0).wait();
         assert_eq!(rejected.unwrap_err(), AcquireError::QueueFull);
     }
 }
 
 /// Each key is released within the timeout, but all of them together take longer.
 #[test]
-fn one_timeout_covers_all_keys_with_relaxed_fifo() {
+fn one_timeout_covers_all_keys_of_a_thread() {
     let world = World::new();
     let blockers = Vec::from_iter((0..20).map(|key| world.acquire("ann", key)));
-    let request = world.holder("bob").acquire_all(0..20).relaxed_fifo();
+    let request = world.holder("bob").acquire_all(0..20);
     let waits = std::thread::spawn(|| request.timeout(Duration::from_millis(100)).wait());
     for blocker in blockers {
         std::thread::sleep(Duration::from_millis(20));
@@ -368,10 +368,10 @@ fn one_timeout_covers_all_keys_with_relaxed_fifo() {
 }
 
 #[test]
-fn relaxed_fifo_starts_again_if_it_loses_a_lease_in_a_queue() {
+fn a_thread_starts_again_if_it_loses_a_lease_in_a_queue() {
     for world in [World::new(), World::shared()] {
         let last = world.acquire("ann", 2);
-        let request = world.holder("bob").acquire_array([2, 1]).relaxed_fifo();
+        let request = world.holder("bob").acquire_array([2, 1]);
         let waits = std::thread::spawn(|| request.wait());
         eventually("bob queues", || is_waited_for(&world, 2));
         let mut other = Task::waiting(world.holder("cy").acquire(1));
@@ -391,7 +391,7 @@ fn relaxed_fifo_starts_again_if_it_loses_a_lease_in_a_queue() {
 
 /// The second key takes a while to hash, which stands for a nap.
 #[test]
-fn relaxed_fifo_renews_or_replaces_a_lease_that_has_aged_outside_the_queue() {
+fn a_thread_renews_or_replaces_a_lease_that_has_aged_outside_the_queue() {
     for (pause, grants) in [(TERM / 2, 2), (RECLAIMED, 4)] {
         let clock = ManualClock::new();
         let own_clock = clock.clone();
@@ -404,7 +404,7 @@ fn relaxed_fifo_renews_or_replaces_a_lease_that_has_aged_outside_the_queue() {
         });
         let table = on_clock(clock).hasher(slow_hash).sweep_by_hand().build().unwrap();
         let leases = Leases::<u64>::with_distant_deadlines(&table, false);
-        let both = leases.holder("ann", TERM).acquire_array([1, 2]).relaxed_fifo().wait().unwrap();
+        let both = leases.holder("ann", TERM).acquire_array([1, 2]).wait().unwrap();
         assert!(both.iter().all(|lease| lease.remaining() >= TERM));
         assert_eq!(leases.stats().grants, grants);
     }

@@ -49,7 +49,6 @@ const SUBJECTS: &[(&str, &str)] = &[
     ("subscription_*", "a `LeaseTable` grant and release with a subscription"),
     ("takeover_*", "a `LeaseTable` takeover"),
     ("transfers_*_leases/dashmap", "a `Leases` request for two keys"),
-    ("transfers_*_relaxed/dashmap", "a `Leases` request for two keys"),
     ("transfers_*_lock/dashmap", "a `KeyedLock` request for two keys"),
     ("values_guard*", "a `LockedMap` update"),
     ("values_update*", "a `LeasedMap` update"),
@@ -57,7 +56,6 @@ const SUBJECTS: &[(&str, &str)] = &[
 
 /// What follows the subject, by a pattern of the cell that has its largest ratio.
 const CONDITIONS: &[(&str, &str)] = &[
-    ("transfers_*_relaxed/dashmap", " with `relaxed_fifo`"),
     ("grant_release_passed_*", " whose guard is passed on"),
     ("transfers_threads_keys8_*", " among eight hot ones"),
     ("transfers_tasks_keys16_*", " by tasks on 16 hot keys"),
@@ -273,15 +271,7 @@ impl Comparison {
             return format!("{workload}: on average {multiple} the time of {peer}");
         }
         let [ours, theirs] = times.map(duration);
-        let mut phrase = format!("{workload}: {ours}");
-        // A convoy is the price of the default order.
-        if let Source::Cell(cell) = &self.source
-            && matches("transfers_threads_*_leases/dashmap", cell)
-        {
-            let relaxed = results.show(&cell.replace("_leases/", "_relaxed/"), Field::Ours);
-            phrase += &format!(" ({relaxed} with `relaxed_fifo`)");
-        }
-        phrase += &format!(" vs {theirs} for {peer}");
+        let mut phrase = format!("{workload}: {ours} vs {theirs} for {peer}");
         // A percentile alone hides the stalls beyond it, on either side.
         if let Source::Quotient { ours, theirs, field: Field::P999 } = &self.source {
             let [ours, theirs] = [ours, theirs].map(|cell| results.show(cell, Field::Max));

@@ -132,10 +132,6 @@ impl Table {
         if name.starts_with("runner_threads_") && name.ends_with("/apalis") {
             return None;
         }
-        // `relaxed_fifo` has no effect on tasks.
-        if name.starts_with("transfers_tasks_") && name.ends_with("_relaxed/dashmap") {
-            return None;
-        }
         // The cells of the table's recurring keys have no suffix for one thread.
         let is_recurring = Operation::ALL.iter().any(|it| name.starts_with(it.name()));
         Some(if is_recurring { name.replace("_t1", "") } else { name })

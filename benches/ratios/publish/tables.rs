@@ -203,7 +203,6 @@ const TRANSFERS: Table = Table {
     columns: &[
         column("`acquire_array`", &["leases"], Field::Ours),
         column("Its ratio", &["leases"], Field::Ratio),
-        column("Its ratio with `relaxed_fifo`", &["relaxed"], Field::Ratio),
         column("Ratio of `KeyedLock::lock_all`", &["lock"], Field::Ratio),
     ],
     rows: &[

@@ -211,6 +211,14 @@ impl<K: Key> Acquire<K> {
         }
     }
 
+    /// Blocks a thread whose request with a role has had its first attempt. `configure` sets its limits and its backoff.
+    pub(in crate::leases) fn wait_after(
+        start: Start<K>,
+        configure: impl FnOnce(Self) -> Self,
+    ) -> Granted<K> {
+        configure(Self::at(Stage::Done, Backoff::Never, false)).wait_from(start)
+    }
+
     /// Continues a thread's request that the fast path has not completed, until it is time to queue. The caller polls a
     /// request that is returned.
     pub(super) fn wait_outside(start: Start<K>, spin: &mut Spin) -> ControlFlow<Granted<K>, Self> {
@@ -361,13 +369,18 @@ impl<K: Key> Acquire<K> {
     }
 }
 
-// For the private holder of a keyed lock.
+// For keyed locks, and for the requests that wrap this one.
 impl<K: Key> Acquire<K> {
     /// Sets both limits in place, as moving a request costs as much as granting it.
     #[inline(always)]
     pub(crate) fn set_limits(&mut self, timeout: Option<Duration>, max_waiters: MaxWaiters) {
         self.timeout.limit = timeout;
         self.max_waiters = max_waiters;
+    }
+
+    #[inline(always)]
+    pub(crate) fn set_backoff(&mut self, backoff: Backoff) {
+        self.backoff = backoff;
     }
 
     /// Like [`wait`](Self::wait). If the fast path fails, `remaining` returns what is left of the timeout.
@@ -804,8 +817,8 @@ impl<K: Key> Acquire<K> {
     }
 }
 
-/// Returns a hash of the key of a request for the table, without running the user's code. Leases without an index have
-/// stored none, so all their keys count as one.
+/// Returns a hash of the key of a request for a backend, without running the user's code. Only a request that the index
+/// counts has stored one. For the others, all keys of their leases count as one.
 fn convoy_key<K: Key>(tenure: &Tenure<K>) -> u32 {
     let of_leases = || Arc::as_ptr(&tenure.holder.leases).addr() as u32;
     tenure.counted().map_or_else(of_leases, |counted| counted.0)

@@ -8,7 +8,7 @@ use core::task::{Context, Poll};
 use core::time::Duration;
 
 use super::acquire::POLLED_AGAIN;
-use super::attempts::{Ask, Granted, Plan};
+use super::attempts::{Granted, OtherKind, Plan};
 use super::composite::{Composite, deadline_after};
 use super::key_order::KeyOrder;
 use super::lease::Lease;
@@ -42,8 +42,7 @@ pub struct AcquireAll<K: Key = String> {
 }
 
 enum Stage<K: Key> {
-    /// The setting is for a thread. A task always queues at once.
-    Unsent(Backoff),
+    Unsent,
     /// The start has left this much to do.
     Sent(Composite<Vec<Lease<K>>>),
     /// The start has returned the result, or has panicked.
@@ -52,12 +51,18 @@ enum Stage<K: Key> {
 
 impl<K: Key> AcquireAll<K> {
     pub(super) fn new(holder: Arc<HolderState<K>>, keys: KeyOrder<K>) -> Self {
-        let plan = Plan { keys, limit: None, max_waiters: MaxWaiters::UNBOUNDED, ask_other: None };
-        Self { holder, plan, stage: Stage::Unsent(Backoff::Never) }
+        let plan = Plan {
+            keys,
+            limit: None,
+            max_waiters: MaxWaiters::UNBOUNDED,
+            backoff: Backoff::Always,
+            other: None,
+        };
+        Self { holder, plan, stage: Stage::Unsent }
     }
 
-    pub(in crate::leases) fn with_requests(mut self, ask: Ask<K>) -> Self {
-        self.plan.ask_other = Some(ask);
+    pub(in crate::leases) fn of_kind(mut self, kind: &'static OtherKind<K>) -> Self {
+        self.plan.other = Some(kind);
         self
     }
 
@@ -91,45 +96,22 @@ impl<K: Key> AcquireAll<K> {
         self
     }
 
-    /// Makes [`wait`](Self::wait) spin and sleep briefly before it queues for a held key, as
-    /// [`Acquire::wait`](crate::Acquire::wait) does.
+    /// Makes [`wait`](Self::wait) queue at once for each key, like [`Acquire::strict_fifo`](crate::Acquire::strict_fifo).
     ///
-    /// By default the request queues at once, so threads that loop on a few hot keys form a
-    /// [convoy](crate::docs::holding#convoys), in which each grant costs a context switch. This setting lets the queues drain.
-    /// In return, later requests can overtake this one until it queues. It never passes a queued request.
+    /// No later request then overtakes this one on the key that it waits for. But threads that loop on a few hot keys can form
+    /// a [convoy](crate::docs::holding#convoys), in which each grant costs a context switch.
     ///
-    /// That wait outside the queue applies to each key, so it adds up over many contended keys. Among requests without this
-    /// setting, this one also gets fewer turns.
-    ///
-    /// The [`timeout`](Self::timeout) still covers all keys. The request holds its earlier leases while it waits. If it
-    /// loses one, it releases the others and starts again, and from then on queues at once.
-    ///
-    /// The setting has no effect:
-    ///
-    /// - on a request that is awaited, or was polled before;
-    /// - with [`max_waiters`](Self::max_waiters) or a zero timeout;
-    /// - on [`exclusive_all`](crate::RwHolder::exclusive_all), and on remote leases.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::Leases;
-    /// use std::time::Duration;
-    ///
-    /// let teller = Leases::new().holder("teller", Duration::from_secs(5));
-    /// let accounts = teller.acquire_all(["from", "to"]).relaxed_fifo().wait()?;
-    /// assert_eq!(accounts.len(), 2);
-    /// # Ok::<(), leasehold::AcquireError>(())
-    /// ```
-    #[doc(alias("convoy", "unfair"))]
-    pub fn relaxed_fifo(mut self) -> Self {
-        if let Stage::Unsent(backoff) = &mut self.stage {
-            *backoff = Backoff::Always;
-        }
+    /// Tasks, and requests with [`max_waiters`](Self::max_waiters), always queue at once.
+    #[doc(alias = "fair")]
+    pub fn strict_fifo(mut self) -> Self {
+        self.plan.backoff = Backoff::Never;
         self
     }
 
     /// Blocks the thread until all leases are granted. In async code, await the request instead.
+    ///
+    /// For each key that is held, the thread spins and sleeps briefly before it queues, and keeps its earlier leases meanwhile.
+    /// Later requests can overtake it until it queues. See [`strict_fifo`](Self::strict_fifo).
     ///
     /// # Errors
     ///
@@ -142,18 +124,11 @@ impl<K: Key> AcquireAll<K> {
     pub fn wait(self) -> Granted<K> {
         // First, as the time for the free keys counts too.
         let until = deadline_after(self.plan.limit);
-        let mut rest = match self.stage {
-            Stage::Unsent(Backoff::Always) if self.plan.may_wait_outside(&self.holder) => {
-                return self.plan.wait_relaxed(&self.holder, until);
-            }
-            Stage::Unsent(_) => match self.plan.start(&self.holder) {
-                Break(done) => return done,
-                Continue(rest) => Composite::from_boxed(rest),
-            },
-            Stage::Sent(rest) => rest,
+        match self.stage {
+            Stage::Unsent => self.plan.wait(&self.holder, until),
+            Stage::Sent(mut rest) => rest.wait_until(until),
             Stage::Done => panic!("{POLLED_AGAIN}"),
-        };
-        rest.wait_until(until)
+        }
     }
 }
 
@@ -184,9 +159,9 @@ impl<K: Key, const N: usize> AcquireArray<K, N> {
         Self { all: self.all.max_waiters(limit), ..self }
     }
 
-    /// Lets a thread wait briefly outside each queue, like [`AcquireAll::relaxed_fifo`].
-    pub fn relaxed_fifo(self) -> Self {
-        Self { all: self.all.relaxed_fifo(), ..self }
+    /// Makes a thread queue at once for each key, like [`AcquireAll::strict_fifo`].
+    pub fn strict_fifo(self) -> Self {
+        Self { all: self.all.strict_fifo(), ..self }
     }
 
     /// Blocks the thread until all leases are granted. In async code, await the request instead.
@@ -232,7 +207,7 @@ impl<K: Key> Future for AcquireAll<K> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Granted<K>> {
         let Self { holder, plan, stage } = self.get_mut();
-        if let Stage::Unsent(_) = stage {
+        if let Stage::Unsent = stage {
             *stage = Stage::Done;
             let plan = Plan { keys: plan.keys.take(), ..*plan };
             match plan.start(holder) {

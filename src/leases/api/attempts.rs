@@ -3,6 +3,8 @@
 //! 1. [`Plan::start`] acquires a few keys of this process while they are free. Most requests end here, without a future.
 //! 2. [`Plan::attempt`] continues from there, and [keeps](Acquired) the earlier leases while it waits for the next.
 //! 3. The loop in [`Plan::into_rest`] renews them all. If one was lost, it releases the others and makes another attempt.
+//!
+//! A thread makes its first attempt in [`blocking`](super::blocking).
 
 use core::future::Future;
 use core::mem;
@@ -18,8 +20,9 @@ use super::key_order::KeyOrder;
 use super::lease::Lease;
 use crate::key::Key;
 use crate::leases::common::error::{AcquireError, Lost};
-use crate::leases::fast_path::acquire;
+use crate::leases::fast_path::acquire::{self, Started};
 use crate::leases::state::HolderState;
+use crate::sync::convoy::Backoff;
 use crate::sync::std_arc::Arc;
 use crate::table::waiting::queues::MaxWaiters;
 
@@ -31,8 +34,13 @@ pub(super) type Granted<K> = Result<Vec<Lease<K>>, AcquireError>;
 /// A request for one key after its first poll: its result, or else the request.
 pub(in crate::leases) type Asked<K> = ControlFlow<Result<Lease<K>, AcquireError>, Next<K>>;
 
-/// Asks for another kind of lease than the plain one, given the timeout.
-pub(super) type Ask<K> = fn(&HolderState<K>, K, Option<Duration>, MaxWaiters) -> Asked<K>;
+/// The requests for another kind of lease than the plain one.
+pub(in crate::leases) struct OtherKind<K: Key> {
+    /// Asks for one key, given the timeout, and queues for it if it is held.
+    pub(in crate::leases) ask: fn(&HolderState<K>, K, Option<Duration>, MaxWaiters) -> Asked<K>,
+    /// Tries a key of this process once, and does not queue.
+    pub(in crate::leases) start: fn(&HolderState<K>, K) -> Result<Started<K>, AcquireError>,
+}
 
 /// The request for the next key. It is queued or sent, and gets its waker with the next poll.
 pub(in crate::leases) enum Next<K: Key> {
@@ -56,8 +64,10 @@ pub(super) struct Plan<K: Key> {
     pub(super) keys: KeyOrder<K>,
     pub(super) limit: Option<Duration>,
     pub(super) max_waiters: MaxWaiters,
+    /// Only for a thread. A task always queues at once.
+    pub(super) backoff: Backoff,
     /// `None` for plain leases.
-    pub(super) ask_other: Option<Ask<K>>,
+    pub(super) other: Option<&'static OtherKind<K>>,
 }
 
 impl<K: Key> Plan<K> {
@@ -67,20 +77,36 @@ impl<K: Key> Plan<K> {
         self,
         holder: &Arc<HolderState<K>>,
     ) -> ControlFlow<Granted<K>, BoxedRequest<Vec<Lease<K>>>> {
+        self.start_with(
+            holder,
+            |plan, key| plan.ask(holder, key),
+            |plan, leases, next| plan.into_rest(holder, leases, next),
+        )
+    }
+
+    /// Acquires keys for as long as `ask` completes. Unless that is all, passes the leases so far to `rest`, with the request
+    /// that `ask` has returned.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(super) fn start_with<Request, Rest>(
+        self,
+        holder: &Arc<HolderState<K>>,
+        ask: impl Fn(&Self, &K) -> ControlFlow<Result<Lease<K>, AcquireError>, Request>,
+        rest: impl FnOnce(Self, Vec<Lease<K>>, Option<Request>) -> Rest,
+    ) -> ControlFlow<Granted<K>, Rest> {
         let mut leases = Vec::with_capacity(self.keys.len());
         // Remote keys are requested in windows, and many keys need renewals on the way.
         if holder.leases.remote().is_some() || self.keys.len() >= CLOCK_EVERY {
-            return Continue(self.into_rest(holder, leases, None));
+            return Continue(rest(self, leases, None));
         }
         while let Some(key) = self.keys.get(leases.len()) {
-            match self.ask(holder, key) {
+            match ask(&self, key) {
                 Break(Ok(lease)) => leases.push(lease),
                 Break(Err(error)) => return Break(Err(error)),
-                Continue(next) => return Continue(self.into_rest(holder, leases, Some(next))),
+                Continue(next) => return Continue(rest(self, leases, Some(next))),
             }
         }
         if !are_fresh(holder, &leases) {
-            return Continue(self.into_rest(holder, leases, None));
+            return Continue(rest(self, leases, None));
         }
         self.keys.restore(&mut leases);
         // Drop the keys first: if one panics, a value that is being returned would leak.
@@ -108,7 +134,7 @@ impl<K: Key> Plan<K> {
                     self.keys.restore(&mut all);
                     // Last, so that the terms start now.
                     if renew_in_time(&holder, &mut all) {
-                        // As in `start`.
+                        // As in `start_with`.
                         drop(self);
                         return Ok(all);
                     }
@@ -138,7 +164,7 @@ impl<K: Key> Plan<K> {
         acquired: &mut Acquired<'_, K>,
         next: &mut Option<Next<K>>,
     ) -> Result<Granted<K>, Lost> {
-        let window_max = if self.ask_other.is_none() { holder.backend().window() } else { 1 };
+        let window_max = if self.other.is_none() { holder.backend().window() } else { 1 };
         let mut streak_start = 0;
         while let Some(key) = self.keys.get(acquired.len()) {
             let done = acquired.len();
@@ -179,14 +205,20 @@ impl<K: Key> Plan<K> {
     /// Asks for one key, and queues for it if it is held.
     #[cfg_attr(not(debug_assertions), inline(always))]
     fn ask(&self, holder: &Arc<HolderState<K>>, key: &K) -> Asked<K> {
-        // Any other timeout is for all keys together.
-        let limit = || self.limit.filter(Duration::is_zero);
-        match self.ask_other {
-            Some(ask) => ask(holder, key.clone(), limit(), self.max_waiters),
-            None => {
-                self.ask_plain(holder, key, |it| limit().into_iter().fold(it, Acquire::timeout))
-            }
+        match self.other {
+            Some(other) => (other.ask)(holder, key.clone(), self.key_timeout(), self.max_waiters),
+            None => self.ask_plain(holder, key, |it| self.limit_key(it)),
         }
+    }
+
+    /// Returns the timeout for one key, which can only be zero. Any other is for all keys together.
+    fn key_timeout(&self) -> Option<Duration> {
+        self.limit.filter(Duration::is_zero)
+    }
+
+    /// Sets the timeout of the request for one key.
+    pub(super) fn limit_key(&self, request: Acquire<K>) -> Acquire<K> {
+        self.key_timeout().into_iter().fold(request, Acquire::timeout)
     }
 
     /// Asks for a plain lease. `configure` sets what the request does if the key is held.

@@ -6,7 +6,7 @@
 //! | `shrink` | the memory of `Leases`: measuring it, and giving it back |
 //! | `holder`, `acquire` | `Holder`, and the future of one request |
 //! | `acquire_all`, `attempts`, `key_order` | requests for several keys: their futures, how they acquire the keys, and in which order |
-//! | `relaxed` | the first attempt of such a request, by a thread that waits outside the queues |
+//! | `blocking` | the first attempt of such a request by a thread, which waits outside the queues |
 //! | `acquired` | keeps the first leases of such a request idle while it waits for the next |
 //! | `composite` | runs a request that consists of others, with one timeout |
 //! | `lease`, `keyed_lock`, `watch` | a held lease: for its worker, as the guard of a lock, and for observers |
@@ -18,6 +18,7 @@ pub(super) mod acquire;
 pub(super) mod acquire_all;
 mod acquired;
 pub(super) mod attempts;
+mod blocking;
 pub(super) mod builder;
 pub(super) mod composite;
 pub(super) mod ended;
@@ -27,7 +28,6 @@ mod key_order;
 pub(super) mod keyed_lock;
 pub(super) mod lease;
 pub(super) mod leases;
-mod relaxed;
 pub(super) mod revoked;
 mod shrink;
 #[cfg(feature = "_test_hooks")]

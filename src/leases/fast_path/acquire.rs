@@ -34,7 +34,7 @@ pub(crate) const STOPPED_AT: u64 = 1;
 /// A held lease that nothing watches, or else how far the request has got.
 pub(crate) type Started<K> = Result<Tenure<K>, Start<K>>;
 
-/// A plain request that the fast path has not completed.
+/// A request that the fast path has not completed. One that is not plain is always [`Tried`](Self::Tried).
 pub(crate) enum Start<K: Key> {
     /// It holds an indexed lease, and has yet to be [admitted](Tenure::admit_indexed).
     Unadmitted(Tenure<K>),
@@ -208,7 +208,7 @@ fn start_in_table<K: Key>(claim: ClaimedSlot<K>, key: K, hash: KeyHash) -> Start
     Ok(Tenure::attempt(tenure, asked)?)
 }
 
-/// Repeats the first attempt of a request that the table has [rejected](FirstTry::Rejected).
+/// Repeats the first attempt of a request that its backend has [rejected](FirstTry::Rejected).
 pub(crate) fn retry_in_table<K: Key>(tenure: Tenure<K>) -> Started<K> {
     let state = tenure.state();
     if state.is_untouched_request() {

@@ -16,16 +16,18 @@ use crate::key::Key;
 use crate::key::into_key::IntoKey;
 use crate::leases::api::acquire::Acquire;
 use crate::leases::api::acquire_all::AcquireAll;
-use crate::leases::api::attempts::{Asked, Next};
+use crate::leases::api::attempts::{Asked, Next, OtherKind};
 use crate::leases::api::composite::{Composite, poll_once};
 use crate::leases::api::holder::Holder;
 use crate::leases::api::keyed_lock::LockLease;
 use crate::leases::api::lease::Lease;
 use crate::leases::common::error::AcquireError;
 use crate::leases::common::role::Role;
+use crate::leases::fast_path::acquire::{Start, Started};
 use crate::leases::fast_path::rw_lock;
 use crate::leases::state::seam::Options;
 use crate::leases::state::{HolderState, Tenure};
+use crate::sync::convoy::Backoff;
 use crate::sync::std_arc::Arc;
 use crate::table::engine::first_try::FirstTry;
 use crate::table::waiting::queues::MaxWaiters;
@@ -111,7 +113,7 @@ impl<K: Key> RwHolder<K> {
     where
         K: Ord,
     {
-        self.0.acquire_all(keys).with_requests(ask_exclusive)
+        self.0.acquire_all(keys).of_kind(&OtherKind { ask: ask_exclusive, start: start_exclusive })
     }
 
     /// Ends the holder permanently, with its requests and leases, like [`Holder::end`].
@@ -159,11 +161,22 @@ fn ask_exclusive<K: Key>(
     max_waiters: MaxWaiters,
 ) -> Asked<K> {
     let mut request = AcquireExclusive(PendingPermit::new(holder, key, Role::Exclusive));
-    request.0.limits = Limits { timeout: limit, max_waiters, queues: true };
+    request.0.limits = Limits { timeout: limit, max_waiters, ..UNLIMITED };
     match poll_once(&mut request) {
         Poll::Ready(granted) => ControlFlow::Break(granted),
         Poll::Pending => ControlFlow::Continue(Next::Other(Box::pin(request))),
     }
+}
+
+/// Tries one key of `exclusive_all` once.
+fn start_exclusive<K: Key>(holder: &HolderState<K>, key: K) -> Result<Started<K>, AcquireError> {
+    let holder = permit_holder(holder)?.lane();
+    Ok(Tenure::start(holder, key, Role::Exclusive).map_err(Start::from))
+}
+
+#[inline(always)]
+fn permit_holder<K: Key>(holder: &HolderState<K>) -> Result<&Arc<HolderState<K>>, AcquireError> {
+    holder.permit_holder().map_or_else(|| create_permit_holder(holder), Ok)
 }
 
 /// Creates the permit holder, and the backend if this is its first use.
@@ -190,11 +203,21 @@ struct PendingPermit<K: Key, const IS_LOCK: bool = false> {
 struct Limits {
     timeout: Option<Duration>,
     max_waiters: MaxWaiters,
-    queues: bool,
+    /// How a thread gets to the queue. `None`: the request does not queue.
+    queues: Option<Backoff>,
 }
 
 const UNLIMITED: Limits =
-    Limits { timeout: None, max_waiters: MaxWaiters::UNBOUNDED, queues: true };
+    Limits { timeout: None, max_waiters: MaxWaiters::UNBOUNDED, queues: Some(Backoff::Always) };
+
+impl Limits {
+    fn apply<K: Key>(self, mut request: Acquire<K>) -> Acquire<K> {
+        request.set_limits(self.timeout, self.max_waiters);
+        let Some(backoff) = self.queues else { return request.if_free() };
+        request.set_backoff(backoff);
+        request
+    }
+}
 
 /// A request that its first attempt did not complete.
 enum Sent<K: Key> {
@@ -206,7 +229,7 @@ enum Sent<K: Key> {
 impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
     #[cfg_attr(not(debug_assertions), inline(always))]
     fn new(holder: &HolderState<K>, key: K, role: Role) -> Self {
-        match holder.permit_holder().map_or_else(|| create_permit_holder(holder), Ok) {
+        match permit_holder(holder) {
             Ok(permit_holder) => Self {
                 unsent: Some((permit_holder.lane(), key, role)),
                 sent: None,
@@ -235,17 +258,15 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
         tried: FirstTry,
         limits: &Limits,
     ) -> ControlFlow<Lease<K>, Box<Sent<K>>> {
-        let Limits { timeout, max_waiters, queues } = *limits;
         let compose = tenure.holder.leases.remote().and_then(|remote| remote.permits());
         let composed = compose.map(|compose| (compose, tenure.clone()));
         ControlFlow::Continue(Box::new(match (Acquire::after(tenure, tried), composed) {
             (ControlFlow::Break(Ok(lease)), _) => return ControlFlow::Break(lease),
             (ControlFlow::Break(Err(error)), _) => Sent::Failed(error),
-            (ControlFlow::Continue(request), None) => {
-                let request = if queues { request.bounded(max_waiters) } else { request.if_free() };
-                Sent::Single(timeout.into_iter().fold(request, Acquire::timeout))
-            }
+            (ControlFlow::Continue(request), None) => Sent::Single(limits.apply(request)),
             (ControlFlow::Continue(_), Some((compose, tenure))) => {
+                let Limits { timeout, max_waiters, .. } = *limits;
+                let queues = limits.queues.is_some();
                 let may_queue = queues && timeout != Some(Duration::ZERO);
                 let options =
                     Options { queues: may_queue, max_waiters, takes_over: false, value: None };
@@ -283,6 +304,10 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
     /// Blocks a thread whose first attempt has not completed its request.
     #[inline(never)]
     fn wait_after(tenure: Tenure<K>, tried: FirstTry, limits: Limits) -> Granted<K> {
+        if tenure.holder.leases.remote().is_none() {
+            let granted = Acquire::wait_after(Start::Tried(tenure, tried), |it| limits.apply(it));
+            return granted.map(Lease::with_token);
+        }
         match Self::send(tenure, tried, &limits) {
             ControlFlow::Break(lease) => Ok(lease.with_token()),
             ControlFlow::Continue(sent) => Self::park(Some(sent), limits.timeout),
@@ -350,7 +375,7 @@ macro_rules! request {
             /// Makes the request fail with [`AcquireError::Held`] instead of queueing, like [`Acquire::if_free`]. The error
             /// names no holder, as there may be many.
             pub fn if_free(mut self) -> Self {
-                self.0.limits.queues = false;
+                self.0.limits.queues = None;
                 self
             }
 
@@ -361,7 +386,17 @@ macro_rules! request {
                 self
             }
 
+            /// Makes [`wait`](Self::wait) queue at once, so that no later request overtakes it, like [`Acquire::strict_fifo`].
+            pub fn strict_fifo(mut self) -> Self {
+                if let Some(backoff) = &mut self.0.limits.queues {
+                    *backoff = Backoff::Never;
+                }
+                self
+            }
+
             /// Blocks the thread until the request is granted. In async code, await the request instead.
+            ///
+            /// The thread may [wait briefly](crate::docs::holding#convoys) before it queues, and can be overtaken meanwhile.
             ///
             /// # Errors
             ///
@@ -415,6 +450,11 @@ impl<K: Key> AcquireLock<K> {
     pub(crate) fn set_limits(&mut self, timeout: Option<Duration>, max_waiters: MaxWaiters) {
         self.0.limits.timeout = timeout;
         self.0.limits.max_waiters = max_waiters;
+    }
+
+    #[inline(always)]
+    pub(crate) fn set_backoff(&mut self, backoff: Backoff) {
+        self.0.limits.queues = Some(backoff);
     }
 
     #[inline(always)]

@@ -14,10 +14,10 @@ use crate::leases::state::grant::Grant;
 
 impl<K: Key> PermitTable<K> {
     /// Adds a grant to the key's semaphore for each lock in the index that conflicts with a counted request. Returns
-    /// whether it has added one.
+    /// their role, if it has added one.
     #[inline(never)]
-    pub(super) fn adopt_conflicting(&self, own: &Tenure<K>, at: Address) -> bool {
-        let mut has_adopted = false;
+    pub(super) fn adopt_conflicting(&self, own: &Tenure<K>, at: Address) -> Option<Role> {
+        let mut adopted = None;
         for occupant in rw_lock::conflicting(own, KeyHash(at.hash.bits() as u32)) {
             let lock = occupant.lease().lock().expect("a lock's index has no plain leases");
             if !lock.needs_adoption() {
@@ -39,9 +39,9 @@ impl<K: Key> PermitTable<K> {
             let role = if reads { Role::Shared(0) } else { Role::Exclusive };
             let request = PermitRequest { id: occupant.id(), role, term: NEVER, margin: 0 };
             shard.grant(semaphore, request, 0).expect("the semaphore admits it");
-            has_adopted = true;
+            adopted = Some(role);
         }
-        has_adopted
+        adopted
     }
 
     /// Releases a lock that another thread has seen, and serves the requests that have queued behind it.

@@ -4,7 +4,8 @@
 //! [`Semaphore`](super::semaphores::Semaphore) in that. [`Acquire`](crate::Acquire) makes the calls, and is told in a
 //! [`Turn`] what to do next. A request that has to wait takes these steps, each under one hold of the shard's lock:
 //!
-//! 1. `first_try` finds no room. It needs no waker, so a request that finds room ends here without cloning one.
+//! 1. `first_try` finds no room. It needs no waker, so a request that finds room ends here without cloning one. A thread
+//!    repeats this step while it [waits outside the queue](crate::sync::convoy).
 //! 2. `ask` tries again, and then [queues](Shard::enqueue) the request with its waker. The request keeps a [`Place`]:
 //!    its key's hash, and its ticket among the shard's [waiters](super::waiters).
 //! 3. Another request's release or expiry [serves](Shard::serve) the queue, under that one's hold of the lock. It adds a
@@ -180,6 +181,22 @@ fn request<K: Key>(own: &Tenure<K>) -> PermitRequest {
     }
 }
 
+/// Returns the result of a first attempt that has found a conflicting holder with this role.
+fn behind(holder: Role) -> FirstTry {
+    match holder {
+        // Readers can overlap forever, so a writer would wait outside the queue in vain. Once it is queued, later
+        // threads wait outside.
+        Role::Shared(_) => FirstTry::Skipped,
+        _ => FirstTry::Rejected,
+    }
+}
+
+/// Like [`behind`], for a semaphore without room, which therefore has a holder.
+#[cold]
+fn behind_newest<K>(shard: &Shard<K>, semaphore: usize) -> FirstTry {
+    behind(shard.grants[shard.semaphores[semaphore].newest_grant].role)
+}
+
 /// Tells these holders that a request has queued behind them.
 #[cold]
 fn tell_of_waiter<K: Key>(leases: &LeasesState<K>, listeners: Vec<HolderId>) {
@@ -201,13 +218,15 @@ fn tenure_of<K: Key>(leases: &LeasesState<K>, key: &K, grant: &PermitEntry) -> O
 impl<K: Key> Backend<K> for PermitTable<K> {
     fn first_try(&self, own: &Tenure<K>, cell: &mut MaybeUninit<Grant>) -> FirstTry {
         let (at, terms) = (self.address(own), &own.holder.terms);
-        if own.counted().is_some() && self.adopt_conflicting(own, at) {
-            // It has just found a conflicting holder.
-            return FirstTry::Skipped;
+        if own.counted().is_some() {
+            if let Some(holder) = self.adopt_conflicting(own, at) {
+                return behind(holder);
+            }
         }
         let (mut lookup, mut shard) = self.find(at, &own.key, true);
         if lookup.semaphore.is_some_and(|found| shard.semaphores[found].has_waiters()) {
-            return FirstTry::Skipped;
+            // Only the general path starts the sweeper.
+            return if self.time.is_swept() { FirstTry::Rejected } else { FirstTry::Skipped };
         }
         let now = self.time.now_if_granting(terms.granted_ticks);
         if now == NOT_GRANTING {
@@ -215,7 +234,7 @@ impl<K: Key> Backend<K> for PermitTable<K> {
         }
         let semaphore = lookup.or_insert(&mut shard, at, &own.key);
         let Some(index) = shard.grant(semaphore, request(own), now) else {
-            return FirstTry::Skipped;
+            return behind_newest(&shard, semaphore);
         };
         self.arm(at.shard(), &mut shard);
         let lease = cell.write(self.collect(own, &mut shard, at, index));
