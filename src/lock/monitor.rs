@@ -144,10 +144,12 @@ impl<K: Key> Monitor<K> {
             };
             if is_held {
                 owners.push(((hash, Owner::Guard(request.token())), request));
-            } else if queued.as_ref().is_none_or(|ids| ids.contains(&request.id())) {
+            } else if request.is_outside_queue()
+                || queued.as_ref().is_none_or(|ids| ids.contains(&request.id()))
+            {
                 *waiters.entry(hash).or_default() += 1;
             } else {
-                // If it is only about to queue, the next scan does not find it here.
+                // If it has only just queued, the next scan does not find it here.
                 owners.push(((hash, Owner::Unpolled(request.id(), request.serial())), request));
             }
         }

@@ -10,7 +10,7 @@ use leasehold::{KeyedLock, KeyedRwLock};
 use super::{SECOND, Time, odd};
 use crate::support::Task;
 use crate::support::channel::{self, Receiver};
-use crate::support::keys::{Odd, planned_panic};
+use crate::support::keys::{Odd, Op, meanwhile, planned_panic};
 
 /// A scan every two seconds.
 const LIMIT: Duration = Duration::from_secs(8);
@@ -53,6 +53,21 @@ fn a_guard_is_reported_once_and_again_on_release() {
     );
     drop((waiters[0].run().unwrap(), waiters));
     time.pass(20);
+    assert!(reports.try_recv().is_err());
+}
+
+/// The third hash of its key is for its second attempt, and stands for a nap.
+#[test]
+fn a_thread_that_waits_outside_the_queue_is_a_waiter_and_not_an_unpolled_request() {
+    let time = Time::new();
+    let (send, reports) = channel();
+    let lock = KeyedRwLock::new().warn_after(LIMIT).on_report_with(send).clock_of(&time.leases);
+    let _guard = lock.write(odd(1)).wait();
+    let nap = move || meanwhile(Op::Hash, move || time.pass(10));
+    meanwhile(Op::Hash, || meanwhile(Op::Hash, nap));
+    assert!(lock.write(odd(1)).timeout(Duration::from_millis(1)).wait().is_err());
+    let report = reports.try_recv().unwrap();
+    assert_eq!((report.is_unpolled, report.waiters), (false, 1));
     assert!(reports.try_recv().is_err());
 }
 

@@ -68,6 +68,11 @@ impl<K: Key> Watch<K> {
         self.tenure.serial()
     }
 
+    /// Returns whether this is a request that has no place in a queue, such as that of a thread which waits outside.
+    pub(crate) fn is_outside_queue(&self) -> bool {
+        self.tenure.state().is_untouched_request()
+    }
+
     /// Returns the address of the lease's state, for [`prefetch`](Self::prefetch).
     pub(crate) fn address(&self) -> usize {
         ptr::from_ref::<TenureData<K>>(&self.tenure).addr()
