@@ -57,8 +57,8 @@ std::thread_local! {
     static IS_MINOR_WANTED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Queues a line for standard error, [escaped] and with the prefix `leasehold: `. Write errors are ignored.
-pub(crate) fn print(line: String) {
+/// Queues a line for standard error, with control characters escaped, and with the prefix `leasehold: `. Write errors are ignored.
+pub fn print(line: String) {
     Log::current().push(Box::new(move || write(&line)));
 }
 

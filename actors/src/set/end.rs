@@ -7,6 +7,7 @@ use std::mem;
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
+use tracing::subscriber::NoSubscriber;
 
 use super::Set;
 use super::handover::{End, Handover, Rejected, drop_reason};
@@ -188,16 +189,23 @@ impl<A: Actor> Set<A> {
     fn report(&self, mailbox: &Mailbox<A>, fault: &Fault, culprit: Option<&SharedEnvelope<A>>) {
         contain(|| {
             let _entered = culprit.map(|envelope| envelope.span().enter());
-            match &self.settings.on_failure {
-                Some(hook) => hook(&fault.clone().with_key(mailbox.key.clone())),
-                None => tracing::warn!(
-                    target: "leasehold_actors",
-                    actors = &*self.settings.name,
-                    key = ?mailbox.key,
-                    step = ?fault.step,
-                    "{}",
-                    fault.kind,
-                ),
+            if let Some(hook) = &self.settings.on_failure {
+                return hook(&fault.clone().with_key(mailbox.key.clone()));
+            }
+            let name = &*self.settings.name;
+            tracing::warn!(
+                target: "leasehold_actors",
+                actors = name,
+                key = ?mailbox.key,
+                step = ?fault.step,
+                "{}",
+                fault.kind,
+            );
+            if tracing::dispatcher::get_default(|it| it.is::<NoSubscriber>()) {
+                leasehold::__log::print(format!(
+                    "{name}: {}",
+                    fault.clone().with_key(&mailbox.key)
+                ));
             }
         });
     }

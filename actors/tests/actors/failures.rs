@@ -1,8 +1,9 @@
 //! Errors, panics and hangs: what callers get, and what is reported.
 
 use std::cell::RefCell;
-use std::io;
+use std::process::Command;
 use std::sync::Once;
+use std::{env, io};
 
 use leasehold_actors::{Actors, CallError, Cause, Context, FailureKind, Step};
 use tokio::runtime;
@@ -311,4 +312,25 @@ fn a_lease_that_is_lost_between_two_steps_consumes_no_message() {
         assert_eq!(actors.shared().notes("a"), [1, 2, 3]);
         assert_matches!(&actors.shared().failures()[..], [failure] if failure.step == Step::Waiting);
     });
+}
+
+#[test]
+fn a_program_without_a_subscriber_or_a_hook_prints_its_failures() {
+    const IS_PROGRAM: &str = "LEASEHOLD_IS_PROGRAM";
+    if env::var_os(IS_PROGRAM).is_some() {
+        return paused(async {
+            let actors = builder().build(World::default());
+            actors.call("a", Act::Fail).await.unwrap_err();
+        });
+    }
+    let test = "failures::a_program_without_a_subscriber_or_a_hook_prints_its_failures";
+    let mut program = Command::new(env::current_exe().unwrap());
+    let output = program.args([test, "--exact"]).env(IS_PROGRAM, "1").output().unwrap();
+    let printed = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.success(), "{printed}");
+    let line = printed.lines().find(|line| line.starts_with("leasehold: probes: actor "));
+    assert!(
+        line.is_some_and(|it| it.contains(r#""a""#) && it.contains("failed in Message")),
+        "{printed}"
+    );
 }
