@@ -1,5 +1,7 @@
 //! A thread that waits outside the queue joins it in the end, and passes no request that is queued.
+//! It notices what happens meanwhile.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
@@ -7,7 +9,7 @@ use std::time::Duration;
 use leasehold::{AcquireAll, AcquireError, Holder, KeyedRwLock, Lease, Leases};
 
 use crate::support::hazards::eventually;
-use crate::support::keys::{Census, Odd, Op, has_acted, meanwhile};
+use crate::support::keys::{Census, Odd, Op, has_acted, meanwhile, planned_panic};
 use crate::support::{TERM, Task, World};
 
 type Guard = Box<dyn Send>;
@@ -155,17 +157,75 @@ fn a_thread_that_is_overtaken_before_each_attempt_queues() {
     }
 }
 
-/// The key is released during its fourth hash, which belongs to a repeated attempt. The first spins do not depend on time.
+/// Runs `act` during this thread's fourth hash, which belongs to a repeated attempt. The first spins do not depend on time.
+fn in_a_further_attempt(act: impl FnOnce() + 'static) {
+    let fourth = || meanwhile(Op::Hash, act);
+    meanwhile(Op::Hash, || meanwhile(Op::Hash, || meanwhile(Op::Hash, fourth)));
+}
+
 #[test]
 fn a_further_attempt_passes_no_queued_request() {
     for contest in contests() {
         let held = (contest.take)();
         let mut earlier = (contest.queue)(usize::MAX);
         assert!(earlier.poll().is_none());
-        let release = || meanwhile(Op::Hash, || drop(held));
-        meanwhile(Op::Hash, || meanwhile(Op::Hash, || meanwhile(Op::Hash, release)));
+        in_a_further_attempt(|| drop(held));
         assert!((contest.wait)(Duration::from_millis(1)).is_none(), "{}", contest.name);
         assert!(has_acted(), "{}: it has not tried again", contest.name);
         assert!(earlier.run().unwrap().is_some(), "{}", contest.name);
+    }
+}
+
+/// A release hands the key over, and so leaves no room. Here there is room, and only the queue holds the thread back.
+#[test]
+fn a_thread_passes_no_queued_request_although_there_is_room_for_it() {
+    let limit = Duration::from_millis(1);
+    let me = Leases::<u64>::default().holder("me", TERM * 100);
+    let _permits = (me.permit(1, 1).wait().unwrap(), Task::waiting(me.permit(1, 1)));
+    assert_eq!(me.permit(1, 2).timeout(limit).wait().unwrap_err(), AcquireError::TimedOut);
+
+    let me = me.as_rw();
+    let _leases = (me.shared(1).wait().unwrap(), Task::waiting(me.exclusive(1)));
+    assert_eq!(me.shared(1).timeout(limit).wait().unwrap_err(), AcquireError::TimedOut);
+
+    let lock = KeyedRwLock::<u64>::new();
+    let _guards = (lock.read(1).wait(), Task::waiting(lock.write(1)));
+    assert!(lock.read(1).timeout(limit).wait().is_err());
+}
+
+#[test]
+fn a_panic_in_a_further_attempt_leaves_nothing_behind() {
+    for contest in contests() {
+        let held = (contest.take)();
+        in_a_further_attempt(|| planned_panic());
+        let waited = catch_unwind(AssertUnwindSafe(|| (contest.wait)(TERM)));
+        assert!(waited.is_err(), "{}", contest.name);
+        drop(held);
+        assert!((contest.take)().is_some(), "{}", contest.name);
+    }
+}
+
+#[test]
+fn a_thread_outside_the_queue_fails_if_its_holder_ends_or_the_leases_close() {
+    type Request = fn(&Holder<Odd>, &Odd) -> Result<Guard, AcquireError>;
+    let requests: [Request; 3] = [
+        |me, key| me.permit(key, 1).timeout(TERM).wait().map(boxed),
+        |me, key| me.as_rw().exclusive(key).timeout(TERM).wait().map(boxed),
+        |me, key| me.as_rw().exclusive_all([key]).timeout(TERM).wait().map(boxed),
+    ];
+    for request in requests {
+        for error in [AcquireError::HolderEnded, AcquireError::Closed] {
+            let leases = Leases::<Odd>::default();
+            let key = Odd::new(1, &Census::new());
+            let _held = request(&leases.holder("ann", TERM * 100), &key).unwrap();
+            let bob = leases.holder("bob", TERM * 100);
+            let (its_holder, its_leases) = (bob.clone(), leases.clone());
+            match error {
+                AcquireError::Closed => in_a_further_attempt(move || drop(its_leases.close())),
+                _ => in_a_further_attempt(move || its_holder.end()),
+            }
+            assert_eq!(request(&bob, &key).err(), Some(error));
+            assert_eq!(leases.stats().waits, 0);
+        }
     }
 }
