@@ -88,7 +88,7 @@ impl<K: Key> RwHolder<K> {
     /// Returns a request for an exclusive lease: the write side of a FIFO read-write lock.
     ///
     /// It waits until all earlier [shared](Self::shared) and exclusive leases have ended, including this holder's own:
-    /// there is no upgrade. Later readers queue behind it.
+    /// there is no upgrade. Once it is queued, later readers wait behind it.
     #[inline]
     #[doc(alias = "write lock")]
     pub fn exclusive(&self, key: impl IntoKey<K>) -> AcquireExclusive<K> {
