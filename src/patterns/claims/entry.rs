@@ -120,6 +120,8 @@ pub(super) enum Stage<K: Key> {
     Blocked,
     Claimed(Claimed<K>),
     Buried,
+    /// It was repeated in a closed queue, so no worker gets it.
+    NextRun,
 }
 
 /// Names a claim. It is valid as long as the item has the claim with this number.

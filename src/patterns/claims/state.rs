@@ -83,8 +83,8 @@ pub(super) struct State<K: Key, T> {
     buried: BTreeMap<u64, usize>,
     /// By entry: the item that replaces a claimed one when the claim ends, and when it is ready.
     reruns: BTreeMap<usize, (Arc<Item<K, T>>, u64)>,
-    /// The items that were repeated after the queue was closed. Only a drain gets them.
-    next_runs: Vec<Entry<K, T>>,
+    /// By place: the entries that were repeated after the queue was closed. They wait for a drain.
+    next_runs: BTreeMap<u64, usize>,
     waiting: WorkerLine,
     pub(super) producers: ProducerLine,
     group_producers: GroupLines,
@@ -146,7 +146,7 @@ impl<K: Key, T> State<K, T> {
             dues: Dues::default(),
             buried: BTreeMap::new(),
             reruns: BTreeMap::new(),
-            next_runs: Vec::new(),
+            next_runs: BTreeMap::new(),
             waiting: WorkerLine::default(),
             producers: ProducerLine::new(),
             group_producers: GroupLines::new(),
@@ -247,9 +247,6 @@ impl<K: Key, T> State<K, T> {
         for (_, entry) in self.entries.iter() {
             items.push((entry.item.clone(), None));
         }
-        for entry in &self.next_runs {
-            items.push((entry.item.clone(), None));
-        }
         for (rerun, _) in self.reruns.values() {
             items.push((rerun.clone(), None));
         }
@@ -258,7 +255,7 @@ impl<K: Key, T> State<K, T> {
 
     /// Returns the number of items that are ready, delayed or claimed.
     fn len(&self) -> usize {
-        self.entries.len() - self.buried.len()
+        self.entries.len() - self.buried.len() - self.next_runs.len()
     }
 
     /// Returns whether no worker is given an item any more.
@@ -332,9 +329,8 @@ impl<K: Key, T> State<K, T> {
         }
         let mut rest = self.backlog.take_all();
         rest.extend(mem::take(&mut self.groups).into_blocked());
-        let mut rest: Vec<_> = rest.into_iter().map(|id| self.remove(id)).collect();
-        rest.append(&mut self.next_runs);
-        Some(rest)
+        rest.extend(mem::take(&mut self.next_runs).into_values());
+        Some(rest.into_iter().map(|id| self.remove(id)).collect())
     }
 
     /// Removes a future that waits until no item is claimed.

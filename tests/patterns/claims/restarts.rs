@@ -61,6 +61,15 @@ fn a_periodic_job_that_runs_between_close_and_drain_is_saved() {
 }
 
 #[test]
+fn a_periodic_job_that_is_removed_between_close_and_drain_is_not_saved() {
+    let queue = Queue::with(1);
+    queue.jobs.close();
+    claim(&queue.worker("ann")).repeat_in(MONTH).unwrap();
+    assert!(queue.jobs.remove(1).is_some());
+    assert!(queue.jobs.drain().wait().is_empty());
+}
+
+#[test]
 fn a_repeat_during_a_drain_is_saved_with_all_its_attempts() {
     let queue = Queue::new();
     queue.jobs.push_with(1, 1, PushOptions::new().failed_attempts(3)).unwrap();

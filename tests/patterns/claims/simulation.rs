@@ -240,7 +240,11 @@ impl Simulation {
             12..14 => {
                 let is_claimed = |item: &Item| matches!(item.stage, Stage::Claimed(_));
                 let free = self.model.items.get(&key).is_some_and(|item| !is_claimed(item));
-                assert_eq!(self.jobs.remove(key).is_some(), free);
+                let next_run = self.model.next_runs.iter().position(|(it, _)| *it == key);
+                assert_eq!(self.jobs.remove(key).is_some(), free || next_run.is_some());
+                if let Some(at) = next_run {
+                    self.model.next_runs.remove(at);
+                }
                 if free {
                     self.model.items.remove(&key);
                 }

@@ -109,16 +109,27 @@ impl<K: Key, T> State<K, T> {
         let at = self.after(delay);
         let entry = &mut self.entries[id];
         entry.forget_failures();
-        // If it stayed in a closed queue, the workers would never stop.
+        // The workers of a closed queue would never stop if they waited for it.
         if self.is_closed {
-            entry.since = at;
-            let entry = self.remove(id);
-            return self.next_runs.push(entry);
+            return self.keep_for_drain(id, at);
         }
         if let Some(group) = entry.item.options.group {
             self.advance_group(group, id);
         }
         self.schedule(id, at);
+    }
+
+    /// Sets an item aside whose next run is due at the tick `at`.
+    fn keep_for_drain(&mut self, id: usize, at: u64) {
+        let place = self.number();
+        let entry = &mut self.entries[id];
+        entry.stage = Stage::NextRun;
+        entry.place = place;
+        entry.since = at;
+        self.next_runs.insert(place, id);
+        if let Some(group) = entry.item.options.group {
+            self.leave_group(group, id);
+        }
     }
 
     /// Counts a failed attempt. Buries the item unless there is a tick for its retry.

@@ -76,6 +76,7 @@ impl<K: Key, T> State<K, T> {
                 self.dues.remove(claimed.due(), ClaimId { number: claimed.number, entry: id });
             }
             Stage::Buried => _ = self.buried.remove(&entry.place),
+            Stage::NextRun => _ = self.next_runs.remove(&entry.place),
         }
         stage
     }
