@@ -18,9 +18,9 @@ const PATIENCE: Duration = Duration::from_secs(24 * 3_600);
 const BATCH_PATIENCE: Duration = Duration::from_secs(60);
 const MIN_DELAY: Duration = Duration::from_millis(100);
 const MAX_DELAY: Duration = Duration::from_secs(10);
-/// How long an item is remembered after its last deferral. Another process has probably finished it by then.
+/// How long an item is remembered after it should have come back. Another process has probably finished it by then.
 const MEMORY: Duration = Duration::from_secs(600);
-/// So many items are remembered for longer, as a slow worker takes longer to meet one again.
+/// So many items are remembered for longer, as jobs of a higher priority can hold one back.
 const ALWAYS_REMEMBERED: usize = 10_000;
 
 pub(super) struct Deferral {
@@ -71,12 +71,22 @@ impl Deferral {
     }
 
     /// Returns when to deliver an item again, and whether this is its first deferral; or `None` if it is to be buried.
-    pub(super) fn delay(&self, key: &str, text: &str, now: Instant) -> Option<(Duration, bool)> {
+    ///
+    /// `lag` is how long the item was ready before this claim.
+    pub(super) fn delay(
+        &self,
+        key: &str,
+        text: &str,
+        lag: Duration,
+        now: Instant,
+    ) -> Option<(Duration, bool)> {
         let mut state = self.state();
         let item = state.id(key, text);
         let seen = &mut state.seen;
         if seen.len() == seen.capacity() && seen.len() > ALWAYS_REMEMBERED {
-            seen.retain(|_, it| now - it.last < MEMORY);
+            // A deferred item comes back behind the backlog, as this one has.
+            let memory = MEMORY + lag.min(PATIENCE);
+            seen.retain(|_, it| now - it.last < memory);
             seen.reserve(seen.len());
         }
         let is_first = !seen.contains_key(&item);
@@ -177,11 +187,25 @@ fn items_that_others_have_finished_are_forgotten_and_one_that_returns_is_buried(
     let start = Instant::now();
     for minute in 0..24 * 60 {
         let now = start + Duration::from_secs(minute * 60);
-        assert!(deferral.delay("garbage", "", now).is_some());
+        assert!(deferral.delay("garbage", "", Duration::ZERO, now).is_some());
         for number in 0..100 {
-            deferral.delay(&format!("{minute} {number}"), "", now);
+            deferral.delay(&format!("{minute} {number}"), "", Duration::ZERO, now);
         }
         assert!(deferral.state().seen.len() < 4 * ALWAYS_REMEMBERED);
     }
-    assert_eq!(deferral.delay("garbage", "", start + PATIENCE), None);
+    assert_eq!(deferral.delay("garbage", "", Duration::ZERO, start + PATIENCE), None);
+}
+
+#[test]
+fn items_that_wait_behind_a_long_backlog_are_remembered() {
+    const ITEMS: u32 = 40_000;
+    let deferral = Deferral::default();
+    let start = Instant::now();
+    // All are pushed at the start, and a slow worker meets each twice.
+    for turn in 0..2 * ITEMS {
+        let lag = MIN_DELAY * turn.min(ITEMS);
+        let now = start + MIN_DELAY * turn;
+        let (_, is_first) = deferral.delay(&(turn % ITEMS).to_string(), "", lag, now).unwrap();
+        assert_eq!(is_first, turn < ITEMS, "{turn}");
+    }
 }

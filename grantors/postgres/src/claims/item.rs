@@ -54,6 +54,13 @@ pub(super) struct Grant {
     pub(super) at: Duration,
 }
 
+impl Grant {
+    /// Returns how long the item was ready before the claim. Its place and its token are both times of the server's clock.
+    pub(super) fn lag(&self) -> Duration {
+        Duration::from_micros(self.token.get().saturating_add_signed(-self.place))
+    }
+}
+
 pub(super) struct Content {
     pub(super) key: String,
     pub(super) value: Arc<str>,

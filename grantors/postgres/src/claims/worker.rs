@@ -170,7 +170,9 @@ impl<T: ?Sized> Worker<T> {
         let (space, key) = (&self.driver.space, &content.key);
         decode_safely(self.decode, &content.value).map_err(|reason| {
             let reason = storable(reason);
-            let Some((delay, is_first)) = self.deferral.delay(key, &content.value, Instant::now())
+            let lag = item.grant().lag();
+            let Some((delay, is_first)) =
+                self.deferral.delay(key, &content.value, lag, Instant::now())
             else {
                 self.reporter.burial(space, key, item.grant().attempt, &reason);
                 return Outcome::Buried(reason);
