@@ -16,8 +16,8 @@ use crate::monitor::pool::PoolMetrics;
 use crate::monitor::queue::QueueMetrics;
 use crate::monitor::stats::Stats;
 
-/// How many sources a reporter remembers. It cannot tell which of them were dropped.
-const SOURCES_MAX: usize = 1024;
+/// How many sources a reporter remembers. It cannot tell which of them were dropped. A `Leases` with overruns has two.
+const SOURCES_MAX: usize = 2 * 1024;
 
 /// An exporter for the [`metrics`](https://docs.rs/metrics) crate. It does nothing in the background, so call
 /// [`report`](Self::report) on each scrape or every few seconds.
@@ -27,7 +27,7 @@ const SOURCES_MAX: usize = 1024;
 ///
 /// Keep one reporter for each name: a new one records all histogram samples again. Each snapshot knows its source, so the
 /// reporter counts everything once, even if scrapes overlap or you replace the `Leases`, queue or pool. Counters and
-/// histograms add up over the sources, of which it remembers the 1,024 that were reported last. Gauges show the snapshot that
+/// histograms add up over the sources, of which it remembers at least the 1,024 that were reported last. Gauges show the snapshot that
 /// was reported last, so to watch those of several sources, give each its own name.
 ///
 /// A snapshot that you build or deserialise has no source. Report such snapshots in order, as a counter that falls between

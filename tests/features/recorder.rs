@@ -228,6 +228,23 @@ fn the_overruns_of_several_leases_on_one_table_add_up() {
 }
 
 #[test]
+fn as_many_leases_are_remembered_with_overruns_as_without() {
+    let overrun = |_| {
+        let mut stats = Leases::<u64>::default().stats();
+        (stats.grants, stats.overruns) = (1, 1);
+        stats
+    };
+    let snapshots = Vec::from_iter((0..1_024).map(overrun));
+    let kept = Kept::default();
+    let mut reporter = Reporter::new("jobs");
+    for stats in snapshots.iter().chain(&snapshots) {
+        metrics::with_local_recorder(&kept, || reporter.report(stats));
+    }
+    assert_eq!(kept.value("leasehold.grants leases=jobs"), 1_024);
+    assert_eq!(kept.value("leasehold.overruns leases=jobs"), 1_024);
+}
+
+#[test]
 fn overlapping_scrapes_of_several_queues_and_pools_count_each_job_once() {
     let finish = |jobs: &Claims<u64, u64>, key| {
         jobs.push(key, key).unwrap();
