@@ -18,9 +18,11 @@ fn boxed(guard: impl Send + 'static) -> Guard {
     Box::new(guard)
 }
 
+type Requested = Task<'static, Result<Lease<u64>, AcquireError>>;
+
 /// The requests for one key and for several, of one kind.
 struct Kind {
-    one: fn(&Holder<u64>, u64) -> Task<'static, Result<Lease<u64>, AcquireError>>,
+    one: fn(&Holder<u64>, u64) -> Requested,
     all: fn(&Holder<u64>, [u64; 3]) -> AcquireAll<u64>,
 }
 
