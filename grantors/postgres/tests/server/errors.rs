@@ -45,8 +45,10 @@ fn missing_tables_and_other_versions_say_what_to_do() {
 
     assert!(to("versions").migrate().wait().is_ok());
     execute("DROP FUNCTION versions.revision");
-    for (version, advice) in [(0, "call `migrate` once"), (99, "use a newer `leasehold-postgres`")]
-    {
+    for (version, advice) in [
+        (0, "call `migrate` once, as the schema's owner"),
+        (99, "use a newer `leasehold-postgres`"),
+    ] {
         execute(&format!(
             "CREATE OR REPLACE FUNCTION versions.version() RETURNS int LANGUAGE sql AS 'SELECT {version}'"
         ));
