@@ -379,6 +379,8 @@ CREATE OR REPLACE FUNCTION {schema}.exchange_items(
 -- Planning would cost more than most calls.
 SET plan_cache_mode = force_generic_plan {by_index}
 AS $leasehold$
+-- The `id` of a conflict target is also a variable.
+#variable_conflict use_column
 DECLARE
     promise interval := promise_us * interval '1 microsecond';
     client uuid := lpad(to_hex(process), 32, '0');
@@ -455,10 +457,9 @@ BEGIN
     END IF;
     IF is_drained AND waits THEN
         -- Most polls of an idle client must write nothing, and even a conflict would lock the row.
-        -- The conflict target is an expression because a plain `id` is also a variable.
-        INSERT INTO {schema}.idle AS own SELECT client, of_space, clock_timestamp() + promise WHERE NOT EXISTS (
+        INSERT INTO {schema}.idle SELECT client, of_space, clock_timestamp() + promise WHERE NOT EXISTS (
             SELECT FROM {schema}.idle w WHERE w.id = client AND w.expires >= clock_timestamp() + promise * 0.75
-        ) ON CONFLICT ((own.id)) DO UPDATE SET expires = excluded.expires;
+        ) ON CONFLICT (id) DO UPDATE SET expires = excluded.expires;
         RETURN;
     END IF;
     IF was_waiting THEN
