@@ -201,7 +201,9 @@ impl<A: Actor> Set<A> {
                 "{}",
                 fault.kind,
             );
-            if tracing::dispatcher::get_default(|it| it.is::<NoSubscriber>()) {
+            // A program that ends cancels every healthy instance, and the error of a `shutdown` names those that it cancels.
+            let is_cancelled = matches!(fault.kind, FailureKind::Cancelled);
+            if !is_cancelled && tracing::dispatcher::get_default(|it| it.is::<NoSubscriber>()) {
                 leasehold::__log::print(format!(
                     "{name}: {}",
                     fault.clone().with_key(&mailbox.key)

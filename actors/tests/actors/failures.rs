@@ -321,6 +321,7 @@ fn a_program_without_a_subscriber_or_a_hook_prints_its_failures() {
         return paused(async {
             let actors = builder().build(World::default());
             actors.call("a", Act::Fail).await.unwrap_err();
+            actors.call("idle at the exit", Act::Nothing).await.unwrap();
         });
     }
     let test = "failures::a_program_without_a_subscriber_or_a_hook_prints_its_failures";
@@ -328,6 +329,7 @@ fn a_program_without_a_subscriber_or_a_hook_prints_its_failures() {
     let output = program.args([test, "--exact"]).env(IS_PROGRAM, "1").output().unwrap();
     let printed = String::from_utf8(output.stderr).unwrap();
     assert!(output.status.success(), "{printed}");
+    assert!(!printed.contains("idle at the exit"), "{printed}");
     let line = printed.lines().find(|line| line.starts_with("leasehold: probes: actor "));
     assert!(
         line.is_some_and(|it| it.contains(r#""a""#) && it.contains("failed in Message")),
