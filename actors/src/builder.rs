@@ -71,7 +71,7 @@ impl<A: Actor> Builder<A> {
 
     /// Sets a function that receives each failure, and each report of dropped one-way messages or of a dropped timer.
     /// Default: a warning through `tracing`, or on standard error if that has no subscriber and the instance was not
-    /// [cancelled](crate::FailureKind::Cancelled).
+    /// [cancelled](crate::FailureKind::Cancelled) while idle.
     ///
     /// Both run in the span of the message that has caused the failure, if there is one. They must not block, as that
     /// stalls the task that detects the hangs of the whole set.

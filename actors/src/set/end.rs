@@ -201,9 +201,10 @@ impl<A: Actor> Set<A> {
                 "{}",
                 fault.kind,
             );
-            // A program that ends cancels every healthy instance, and the error of a `shutdown` names those that it cancels.
-            let is_cancelled = matches!(fault.kind, FailureKind::Cancelled);
-            if !is_cancelled && tracing::dispatcher::get_default(|it| it.is::<NoSubscriber>()) {
+            // A program that ends without a shutdown cancels every idle instance.
+            let is_routine =
+                matches!(fault.kind, FailureKind::Cancelled) && fault.step == Step::Waiting;
+            if !is_routine && tracing::dispatcher::get_default(|it| it.is::<NoSubscriber>()) {
                 leasehold::__log::print(format!(
                     "{name}: {}",
                     fault.clone().with_key(&mailbox.key)

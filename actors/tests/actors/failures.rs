@@ -322,6 +322,8 @@ fn a_program_without_a_subscriber_or_a_hook_prints_its_failures() {
             let actors = builder().build(World::default());
             actors.call("a", Act::Fail).await.unwrap_err();
             actors.call("idle at the exit", Act::Nothing).await.unwrap();
+            actors.send("busy at the exit", Act::Sleep(TERM / 2)).unwrap();
+            sleep(ms(1)).await;
         });
     }
     let test = "failures::a_program_without_a_subscriber_or_a_hook_prints_its_failures";
@@ -330,6 +332,7 @@ fn a_program_without_a_subscriber_or_a_hook_prints_its_failures() {
     let printed = String::from_utf8(output.stderr).unwrap();
     assert!(output.status.success(), "{printed}");
     assert!(!printed.contains("idle at the exit"), "{printed}");
+    assert!(printed.contains("busy at the exit"), "{printed}");
     let line = printed.lines().find(|line| line.starts_with("leasehold: probes: actor "));
     assert!(
         line.is_some_and(|it| it.contains(r#""a""#) && it.contains("failed in Message")),
