@@ -14,7 +14,7 @@ use crate::failure::{Failure, FailureKind};
 pub enum CallError {
     /// The instance failed while it handled this message.
     Failed(FailureKind),
-    /// The instance failed while it started.
+    /// The instance failed while it started, or got no lease.
     StartFailed(FailureKind),
     /// The message had not begun within [`Call::max_wait`](crate::Call::max_wait).
     NotBegun,
