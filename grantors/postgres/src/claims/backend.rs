@@ -136,7 +136,7 @@ impl<T: Send + Sync + 'static> BackendClaim for Running<T> {
                         values,
                         planning: Planning::ByIndex,
                         bytes: 0,
-                        is_write: false,
+                        change: None,
                     };
                     let rows = driver.call(statement).await;
                     if rows.is_ok_and(|rows| rows.is_empty()) {

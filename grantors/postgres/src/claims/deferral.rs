@@ -166,8 +166,7 @@ impl Deferral {
             (Box::new(bytes as i64), Type::INT8),
         ];
         let sql = driver.schema.fill(include_str!("remaining.sql"));
-        let statement =
-            Statement { sql, values, planning: Planning::ByIndex, bytes, is_write: false };
+        let statement = Statement { sql, values, planning: Planning::ByIndex, bytes, change: None };
         let rows = driver.call(statement).await.ok()?;
         // A handler may have pushed a job behind the query, and finished its own ahead of it.
         if driver.written_if_idle() != Some(written) {

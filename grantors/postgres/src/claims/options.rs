@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::driver::Operation;
 use super::error::PushError;
 use crate::driver::exchange::micros;
 use crate::limits::{MAX_KEY, check_text};
@@ -90,6 +91,7 @@ impl PushOptions {
 pub(super) struct Push {
     /// Takes the name of the queue, and then the other fields.
     pub(super) sql: &'static str,
+    pub(super) operation: Operation,
     pub(super) key: String,
     pub(super) item: String,
     pub(super) delay_us: i64,
@@ -115,6 +117,7 @@ impl Push {
         let max_attempts = i32::try_from(max_attempts.max(1)).unwrap_or(i32::MAX);
         Ok(Self {
             sql,
+            operation: if rerun { Operation::Rerun } else { Operation::Push },
             key,
             item,
             delay_us: micros(delay),

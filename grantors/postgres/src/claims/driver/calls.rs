@@ -1,8 +1,11 @@
 //! Pushes, queries and large payloads. They have a connection of their own, so that they never delay a renewal.
 //!
 //! A call is executed at most once: if its response is lost, the caller decides what to do.
+//!
+//! A call that meets a lock is retried later, and the later changes of its key wait behind it. Those that have left in the
+//! same pipeline cannot wait. So changes of one key share a pipeline only if they are the same operation.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::iter::from_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -45,8 +48,28 @@ pub(crate) struct Statement {
     pub(crate) planning: Planning,
     /// How much it may transfer. Its timeout grows accordingly.
     pub(crate) bytes: usize,
-    /// It changes the queue, which therefore is not known to be empty while this is pending. It has no `FROM` clause.
-    pub(crate) is_write: bool,
+    /// Set for a write, which has no `FROM` clause. The queue is not known to be empty while one is pending.
+    pub(crate) change: Option<Change>,
+}
+
+impl Statement {
+    pub(super) fn is_write(&self) -> bool {
+        self.change.is_some()
+    }
+}
+
+/// What a write does, and to which item.
+pub(crate) struct Change {
+    pub(crate) key: String,
+    pub(crate) operation: Operation,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Operation {
+    Push,
+    Rerun,
+    Remove,
+    Unbury,
 }
 
 pub(crate) type Answer = Result<Vec<Row>, CallError>;
@@ -65,6 +88,8 @@ pub(super) struct Call {
     pub(super) after: u64,
     /// Since when the call has waited for a connection or a lock, by [`Calls::stall_clock`].
     pub(super) since: Option<Instant>,
+    /// It is to be retried, and its key has an entry in [`Calls::followers`].
+    pub(super) has_followers: bool,
     /// Counts the call among the pending reads or writes.
     pub(super) pending: (Arc<()>, Unconfirmed),
     /// Dropped after `caller`, which may log a loss.
@@ -82,7 +107,13 @@ impl Call {
 
     /// Returns whether it is a query whose reply was dropped. A write takes place even then.
     fn is_abandoned(&self) -> bool {
-        !self.statement.is_write && matches!(&self.caller, Caller::Waiting(it) if it.is_closed())
+        !self.statement.is_write() && matches!(&self.caller, Caller::Waiting(it) if it.is_closed())
+    }
+
+    /// Returns whether both change the same item, in different ways.
+    fn conflicts_with(&self, other: &Self) -> bool {
+        let changes = self.statement.change.as_ref().zip(other.statement.change.as_ref());
+        changes.is_some_and(|(one, other)| one.operation != other.operation && one.key == other.key)
     }
 
     fn has_waited(&mut self, patience: Duration, now: Instant) -> bool {
@@ -103,6 +134,8 @@ pub(super) struct Calls {
     waiting: VecDeque<Call>,
     /// Calls that have met a lock, and when each is retried.
     blocked: VecDeque<(Instant, Call)>,
+    /// For each key with a change that is to be retried: its later changes, in order.
+    followers: HashMap<String, Vec<Call>>,
     /// How many leave together next. The server commits one after the other, so it depends on how long each takes.
     most: usize,
     /// How long the server has spent on calls that succeeded.
@@ -124,6 +157,7 @@ impl Calls {
             flushed,
             waiting: VecDeque::new(),
             blocked: VecDeque::new(),
+            followers: HashMap::new(),
             most: 1,
             productive: Duration::ZERO,
             written,
@@ -155,8 +189,7 @@ impl Calls {
         let arrived = self.incoming.len();
         self.waiting.extend(from_fn(|| self.incoming.try_recv().ok()).take(arrived));
         let Ok(link) = session.link().await else { return self.give_up(now) };
-        let wanted = from_fn(|| self.waiting.pop_front()).filter(|call| !call.is_abandoned());
-        let due: Vec<_> = wanted.take(self.most).collect();
+        let due = self.take_pipeline();
         let Some(after) = due.iter().map(|call| call.after).max() else { return };
         // The other connection may be down, so this waits for a limited time.
         drop(timeout(self.timing.attempt(), self.flushed.wait_for(|sent| *sent >= after)).await);
@@ -166,10 +199,45 @@ impl Calls {
         }
     }
 
+    /// Takes the next calls that can leave together.
+    fn take_pipeline(&mut self) -> Vec<Call> {
+        let mut pipeline: Vec<Call> = Vec::new();
+        while pipeline.len() < self.most {
+            let Some(call) = self.take_next() else { break };
+            if pipeline.iter().any(|earlier| earlier.conflicts_with(&call)) {
+                self.waiting.push_front(call);
+                break;
+            }
+            if !call.is_abandoned() {
+                pipeline.push(call);
+            }
+        }
+        pipeline
+    }
+
+    /// Takes the first waiting call that overtakes no earlier change of its key. Its followers come next.
+    fn take_next(&mut self) -> Option<Call> {
+        loop {
+            let mut call = self.waiting.pop_front()?;
+            let Some(Change { key, .. }) = &call.statement.change else { return Some(call) };
+            if std::mem::take(&mut call.has_followers) {
+                for follower in self.followers.remove(key).into_iter().flatten().rev() {
+                    self.waiting.push_front(follower);
+                }
+            }
+            let now = self.stall_clock(Instant::now());
+            let Some(followers) = self.followers.get_mut(key) else { return Some(call) };
+            // It waits for the same lock, so its patience runs from now.
+            call.since.get_or_insert(now);
+            followers.push(call);
+        }
+    }
+
     /// Fails the calls that have waited too long for a connection. The last attempt to connect `began` then.
     fn give_up(&mut self, began: Instant) {
         let now = self.stall_clock(Instant::now());
-        for mut call in std::mem::take(&mut self.waiting) {
+        let due: Vec<_> = from_fn(|| self.take_next()).collect();
+        for mut call in due {
             call.since.get_or_insert(self.stall_clock(began));
             if call.has_waited(self.timing.promise(), now) {
                 call.answer(Err(CallError::Unsent));
@@ -219,6 +287,7 @@ impl Calls {
                 Err(error) => call.answer(Err(CallError::Database(error))),
                 Ok(rows) => {
                     self.note_success(&call, awaited.elapsed());
+                    self.supersede(&call, &rows);
                     call.answer(Ok(rows));
                 }
             }
@@ -233,18 +302,39 @@ impl Calls {
     fn note_success(&mut self, call: &Call, time: Duration) {
         self.productive += time;
         // Relaxed: the count publishes nothing.
-        self.written.fetch_add(call.statement.is_write.into(), Ordering::Relaxed);
+        self.written.fetch_add(call.statement.is_write().into(), Ordering::Relaxed);
         if let Some(write) = &call.write {
             write.note_success();
         }
     }
 
+    /// Gives the result of a rerun to the earlier ones of its key that have met a lock in the same pipeline. It would have
+    /// replaced their items, and a retry would replace its own.
+    fn supersede(&mut self, call: &Call, rows: &[Row]) {
+        let Some(Change { key, operation: Operation::Rerun }) = &call.statement.change else {
+            return;
+        };
+        let Some(followers) = self.followers.remove(key) else { return };
+        let has_key = |call: &Call| call.statement.change.as_ref().is_some_and(|it| it.key == *key);
+        let position = self.blocked.iter().rposition(|(_, call)| has_key(call));
+        let first = position.and_then(|position| self.blocked.remove(position));
+        for earlier in first.map(|(_, call)| call).into_iter().chain(followers) {
+            earlier.answer(Ok(rows.to_vec()));
+        }
+    }
+
     fn retry(&mut self, mut call: Call) {
         if call.has_waited(self.timing.promise(), self.stall_clock(Instant::now())) {
-            call.answer(Err(CallError::Unsent));
-        } else {
-            self.blocked.push_back((Instant::now() + BUSY, call));
+            return call.answer(Err(CallError::Unsent));
         }
+        if let Some(Change { key, .. }) = &call.statement.change {
+            if let Some(followers) = self.followers.get_mut(key) {
+                return followers.push(call);
+            }
+            self.followers.insert(key.clone(), Vec::new());
+            call.has_followers = true;
+        }
+        self.blocked.push_back((Instant::now() + BUSY, call));
     }
 }
 

@@ -73,7 +73,7 @@ async fn fetch(handle: &Handle, batch: &Batch) -> Outcome {
             values,
             planning: Planning::ByIndex,
             bytes: batch.missing_bytes,
-            is_write: false,
+            change: None,
         };
         match handle.call(statement).await {
             Ok(rows) => {

@@ -23,7 +23,7 @@ mod turns;
 mod updates;
 
 pub(super) use asks::{Reporter, Wish, Withdrawal};
-pub(super) use calls::{Caller, Statement, Value, borrowed};
+pub(super) use calls::{Caller, Change, Operation, Statement, Value, borrowed};
 pub(super) use handle::{Handle, ItemGrantor, Step};
 pub(super) use loops::WorkerLoop;
 pub(crate) use run::Driver;

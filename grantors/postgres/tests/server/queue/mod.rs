@@ -9,6 +9,7 @@ mod delivery;
 mod dropped;
 mod in_process;
 mod loops;
+mod order;
 mod outages;
 mod payloads;
 mod postgres;
