@@ -430,11 +430,23 @@ fn a_message_allocates_nothing() {
 }
 
 #[test]
+fn an_array_of_free_keys_allocates_nothing() {
+    let world = World::new();
+    let me = world.holder("ann");
+    let mut cx = Context::from_waker(Waker::noop());
+    let allocations = allocations_in(100, || {
+        assert!(me.acquire_array([2, 1]).timeout(TERM).wait().is_ok());
+        let mut three = me.acquire_array([2, 3, 1]);
+        assert!(matches!(Pin::new(&mut three).poll(&mut cx), Poll::Ready(Ok(_))));
+    });
+    assert_eq!(allocations, 0);
+}
+
+#[test]
 fn a_few_free_keys_allocate_only_their_list_and_that_of_their_leases() {
     let world = World::new();
     let me = world.holder("ann");
     let mut cx = Context::from_waker(Waker::noop());
-    assert_eq!(allocations_in(100, || drop(me.acquire_array([2, 1]).wait().unwrap())), 200);
     for keys in [1, 2, 8] {
         let allocations = allocations_in(100, || {
             for all in [me.acquire_all(0..keys), me.as_rw().exclusive_all(0..keys)] {

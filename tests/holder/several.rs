@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use leasehold::clock::{Clock, ManualClock, TickRate};
 use leasehold::table::{LeaseTable, Revoke};
-use leasehold::{AcquireAll, AcquireError, Leases};
+use leasehold::{AcquireAll, AcquireError, Lease, Leases};
 
 use crate::support::erased::{AnyHash, mix, on_clock};
 use crate::support::hazards::eventually;
@@ -35,6 +35,51 @@ fn leases_come_in_the_order_in_which_their_keys_were_first_named() {
         drop(leases);
         assert!(world.is_empty());
     }
+}
+
+/// Requests an array of keys while they are free, and then while each one in turn is held.
+fn assert_listed_order<const N: usize>(keys: [u64; N]) {
+    let listed = |leases: [Lease<u64>; N]| leases.map(|lease| *lease.key());
+    for world in [World::new(), World::shared()] {
+        let me = world.holder("bob");
+        assert_eq!(listed(me.acquire_array(keys).wait().unwrap()), keys);
+        assert_eq!(listed(Task::new(me.acquire_array(keys)).poll().unwrap().unwrap()), keys);
+        for key in keys {
+            let held = world.acquire("ann", key);
+            let mut task = Task::new(me.acquire_array(keys));
+            assert!(task.poll().is_none());
+            // Only the lower keys are held meanwhile, or two requests could deadlock.
+            assert!(keys.iter().all(|other| world.is_free(*other) == (*other > key)));
+            drop(held);
+            assert_eq!(listed(task.poll().unwrap().unwrap()), keys);
+
+            let held = world.acquire("ann", key);
+            std::thread::scope(|scope| {
+                let waiter = scope.spawn(|| me.acquire_array(keys).wait().unwrap());
+                eventually("the thread queues", || is_waited_for(&world, key));
+                drop(held);
+                assert_eq!(listed(waiter.join().unwrap()), keys);
+            });
+        }
+    }
+}
+
+#[test]
+fn an_array_comes_in_the_listed_order_whichever_key_it_waits_for() {
+    assert_listed_order([]);
+    assert_listed_order([1]);
+    assert_listed_order([3, 1, 4, 2]);
+    assert_listed_order::<20>(std::array::from_fn(|at| at as u64 * 7 % 20));
+}
+
+#[test]
+fn an_array_with_a_repeated_key_acquires_nothing() {
+    let world = World::new();
+    let me = world.holder("bob");
+    let repeated = || me.acquire_array([2, 1, 3, 2]);
+    assert_eq!(repeated().wait().unwrap_err(), AcquireError::DuplicateKey);
+    assert_eq!(Task::new(repeated()).poll().unwrap().unwrap_err(), AcquireError::DuplicateKey);
+    assert_eq!(world.leases.stats().grants, 0);
 }
 
 #[test]

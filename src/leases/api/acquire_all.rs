@@ -1,16 +1,16 @@
 //! The public requests for several leases, all or none. [`attempts`](super::attempts) acquires the leases.
 
-use core::fmt;
 use core::future::Future;
 use core::ops::ControlFlow::{Break, Continue};
 use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
+use core::{fmt, mem};
 
 use super::acquire::POLLED_AGAIN;
 use super::attempts::{Granted, OtherKind, Plan};
 use super::composite::{Composite, deadline_after};
-use super::key_order::KeyOrder;
+use super::key_order::{KeyArray, KeyOrder, SortedKeys};
 use super::lease::Lease;
 use crate::key::Key;
 use crate::leases::common::error::AcquireError;
@@ -35,34 +35,16 @@ use crate::table::waiting::queues::MaxWaiters;
 /// Panics if polled after it has completed.
 #[must_use = "a request is sent when it is awaited or waited for"]
 pub struct AcquireAll<K: Key = String> {
-    holder: Arc<HolderState<K>>,
-    /// Its keys move out when the request is sent.
-    plan: Plan<K>,
-    stage: Stage<K>,
-}
-
-enum Stage<K: Key> {
-    Unsent,
-    /// The start has left this much to do.
-    Sent(Composite<Vec<Lease<K>>>),
-    /// The start has returned the result, or has panicked.
-    Done,
+    request: Request<K, KeyOrder<K>>,
 }
 
 impl<K: Key> AcquireAll<K> {
     pub(super) fn new(holder: Arc<HolderState<K>>, keys: KeyOrder<K>) -> Self {
-        let plan = Plan {
-            keys,
-            limit: None,
-            max_waiters: MaxWaiters::UNBOUNDED,
-            backoff: Backoff::Always,
-            other: None,
-        };
-        Self { holder, plan, stage: Stage::Unsent }
+        Self { request: Request::new(holder, keys) }
     }
 
     pub(in crate::leases) fn of_kind(mut self, kind: &'static OtherKind<K>) -> Self {
-        self.plan.other = Some(kind);
+        self.request.plan.other = Some(kind);
         self
     }
 
@@ -85,14 +67,14 @@ impl<K: Key> AcquireAll<K> {
     /// # Ok::<(), AcquireError>(())
     /// ```
     pub fn timeout(mut self, limit: Duration) -> Self {
-        self.plan.limit = Some(limit);
+        self.request.plan.limit = Some(limit);
         self
     }
 
     /// Applies [`Acquire::max_waiters`](crate::Acquire::max_waiters) to each key, when the request reaches it. If one queue is full, the keys that
     /// were acquired by then are released.
     pub fn max_waiters(mut self, limit: usize) -> Self {
-        self.plan.max_waiters = MaxWaiters::new(limit);
+        self.request.plan.max_waiters = MaxWaiters::new(limit);
         self
     }
 
@@ -104,7 +86,7 @@ impl<K: Key> AcquireAll<K> {
     /// Tasks, and requests with [`max_waiters`](Self::max_waiters), always queue at once.
     #[doc(alias = "fair")]
     pub fn strict_fifo(mut self) -> Self {
-        self.plan.backoff = Backoff::Never;
+        self.request.plan.backoff = Backoff::Never;
         self
     }
 
@@ -121,14 +103,8 @@ impl<K: Key> AcquireAll<K> {
     /// # Panics
     ///
     /// Panics if the request was already polled to completion.
-    pub fn wait(self) -> Granted<K> {
-        // First, as the time for the free keys counts too.
-        let until = deadline_after(self.plan.limit);
-        match self.stage {
-            Stage::Unsent => self.plan.wait(&self.holder, until),
-            Stage::Sent(mut rest) => rest.wait_until(until),
-            Stage::Done => panic!("{POLLED_AGAIN}"),
-        }
+    pub fn wait(mut self) -> Granted<K> {
+        self.request.wait()
     }
 }
 
@@ -140,28 +116,35 @@ impl<K: Key> AcquireAll<K> {
 /// See [`AcquireAll`](AcquireAll#cancel-safety).
 #[must_use = "a request is sent when it is awaited or waited for"]
 pub struct AcquireArray<K: Key, const N: usize> {
-    all: AcquireAll<K>,
+    request: Request<K, KeyArray<K, N>>,
     has_duplicate: bool,
 }
 
 impl<K: Key, const N: usize> AcquireArray<K, N> {
-    pub(in crate::leases) fn new(all: AcquireAll<K>) -> Self {
-        Self { has_duplicate: all.plan.keys.len() < N, all }
+    #[inline]
+    pub(super) fn new(holder: Arc<HolderState<K>>, keys: KeyArray<K, N>) -> Self
+    where
+        K: Ord,
+    {
+        Self { has_duplicate: keys.has_duplicate(), request: Request::new(holder, keys) }
     }
 
     /// Sets the longest time to wait, like [`AcquireAll::timeout`].
-    pub fn timeout(self, limit: Duration) -> Self {
-        Self { all: self.all.timeout(limit), ..self }
+    pub fn timeout(mut self, limit: Duration) -> Self {
+        self.request.plan.limit = Some(limit);
+        self
     }
 
     /// Bounds the waiters for each key, like [`AcquireAll::max_waiters`].
-    pub fn max_waiters(self, limit: usize) -> Self {
-        Self { all: self.all.max_waiters(limit), ..self }
+    pub fn max_waiters(mut self, limit: usize) -> Self {
+        self.request.plan.max_waiters = MaxWaiters::new(limit);
+        self
     }
 
     /// Makes a thread queue at once for each key, like [`AcquireAll::strict_fifo`].
-    pub fn strict_fifo(self) -> Self {
-        Self { all: self.all.strict_fifo(), ..self }
+    pub fn strict_fifo(mut self) -> Self {
+        self.request.plan.backoff = Backoff::Never;
+        self
     }
 
     /// Blocks the thread until all leases are granted. In async code, await the request instead.
@@ -170,9 +153,9 @@ impl<K: Key, const N: usize> AcquireArray<K, N> {
     ///
     /// Fails with [`DuplicateKey`](AcquireError::DuplicateKey) if two keys are equal, before it acquires any. Otherwise
     /// it fails like [`AcquireAll::wait`].
-    pub fn wait(self) -> Result<[Lease<K>; N], AcquireError> {
+    pub fn wait(mut self) -> Result<[Lease<K>; N], AcquireError> {
         self.check_keys()?;
-        self.all.wait().map(into_array)
+        self.request.wait()
     }
 
     fn check_keys(&self) -> Result<(), AcquireError> {
@@ -180,8 +163,16 @@ impl<K: Key, const N: usize> AcquireArray<K, N> {
     }
 }
 
-fn into_array<K: Key, const N: usize>(leases: Vec<Lease<K>>) -> [Lease<K>; N] {
-    leases.try_into().expect("there is one lease for each distinct key")
+// The keys are never pinned.
+impl<K: Key> Unpin for AcquireAll<K> {}
+impl<K: Key, const N: usize> Unpin for AcquireArray<K, N> {}
+
+impl<K: Key> Future for AcquireAll<K> {
+    type Output = Granted<K>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Granted<K>> {
+        self.request.poll(cx)
+    }
 }
 
 impl<K: Key, const N: usize> Future for AcquireArray<K, N> {
@@ -189,39 +180,75 @@ impl<K: Key, const N: usize> Future for AcquireArray<K, N> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         self.check_keys()?;
-        Pin::new(&mut self.all).poll(cx).map_ok(into_array)
-    }
-}
-
-impl<K: Key, const N: usize> fmt::Debug for AcquireArray<K, N> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("AcquireArray").field(&self.all).finish()
-    }
-}
-
-// The keys are never pinned.
-impl<K: Key> Unpin for AcquireAll<K> {}
-
-impl<K: Key> Future for AcquireAll<K> {
-    type Output = Granted<K>;
-
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Granted<K>> {
-        let Self { holder, plan, stage } = self.get_mut();
-        if let Stage::Unsent = stage {
-            *stage = Stage::Done;
-            let plan = Plan { keys: plan.keys.take(), ..*plan };
-            match plan.start(holder) {
-                Break(done) => return Poll::Ready(done),
-                Continue(rest) => *stage = Stage::Sent(Composite::from_boxed(rest)),
-            }
-        }
-        let Stage::Sent(rest) = stage else { panic!("{POLLED_AGAIN}") };
-        rest.poll(plan.limit, &holder.leases.time, cx)
+        self.request.poll(cx)
     }
 }
 
 impl<K: Key> fmt::Debug for AcquireAll<K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("AcquireAll").field("holder", &self.holder.name).finish_non_exhaustive()
+        self.request.fmt_as("AcquireAll", f)
+    }
+}
+
+impl<K: Key, const N: usize> fmt::Debug for AcquireArray<K, N> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.request.fmt_as("AcquireArray", f)
+    }
+}
+
+/// What both public requests consist of.
+struct Request<K: Key, Keys> {
+    holder: Arc<HolderState<K>>,
+    plan: Plan<K>,
+    stage: Stage<K, Keys>,
+}
+
+enum Stage<K: Key, Keys> {
+    Unsent(Keys),
+    /// The start has left this much to do.
+    Sent(Composite<Vec<Lease<K>>>),
+    /// The start has returned the result, or has panicked.
+    Done,
+}
+
+impl<K: Key, Keys: SortedKeys<K>> Request<K, Keys> {
+    #[inline]
+    fn new(holder: Arc<HolderState<K>>, keys: Keys) -> Self {
+        let plan = Plan {
+            limit: None,
+            max_waiters: MaxWaiters::UNBOUNDED,
+            backoff: Backoff::Always,
+            other: None,
+        };
+        Self { holder, plan, stage: Stage::Unsent(keys) }
+    }
+
+    #[inline]
+    fn wait(&mut self) -> Result<Keys::Each<Lease<K>>, AcquireError> {
+        // First, as the time for the free keys counts too.
+        let until = deadline_after(self.plan.limit);
+        match mem::replace(&mut self.stage, Stage::Done) {
+            Stage::Unsent(keys) => self.plan.wait(&self.holder, keys, until),
+            Stage::Sent(mut rest) => rest.wait_until(until).map(Keys::from_vec),
+            Stage::Done => panic!("{POLLED_AGAIN}"),
+        }
+    }
+
+    #[inline]
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Keys::Each<Lease<K>>, AcquireError>> {
+        let Self { holder, plan, stage } = self;
+        *stage = match mem::replace(stage, Stage::Done) {
+            Stage::Unsent(keys) => match plan.start(holder, keys) {
+                Break(done) => return Poll::Ready(done),
+                Continue(rest) => Stage::Sent(Composite::from_boxed(rest)),
+            },
+            later => later,
+        };
+        let Stage::Sent(rest) = stage else { panic!("{POLLED_AGAIN}") };
+        rest.poll(plan.limit, &holder.leases.time, cx).map_ok(Keys::from_vec)
+    }
+
+    fn fmt_as(&self, name: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct(name).field("holder", &self.holder.name).finish_non_exhaustive()
     }
 }

@@ -16,7 +16,7 @@ use core::time::Duration;
 use super::acquire::Acquire;
 use super::acquired::{Acquired, CLOCK_EVERY};
 use super::composite::{BoxedRequest, yield_once};
-use super::key_order::KeyOrder;
+use super::key_order::{KeyOrder, SortedKeys};
 use super::lease::Lease;
 use crate::key::Key;
 use crate::leases::common::error::{AcquireError, Lost};
@@ -59,9 +59,8 @@ impl<K: Key> Future for Next<K> {
     }
 }
 
-/// Which leases a request wants, and how it waits for them.
+/// Which kind of leases a request wants, and how it waits for them.
 pub(super) struct Plan<K: Key> {
-    pub(super) keys: KeyOrder<K>,
     pub(super) limit: Option<Duration>,
     pub(super) max_waiters: MaxWaiters,
     /// Only for a thread. A task always queues at once.
@@ -70,48 +69,73 @@ pub(super) struct Plan<K: Key> {
     pub(super) other: Option<&'static OtherKind<K>>,
 }
 
+impl<K: Key> Clone for Plan<K> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<K: Key> Copy for Plan<K> {}
+
+/// Acquires keys for as long as `ask` completes. Unless that is all, passes the keys and the leases so far to `rest`, with the
+/// request that `ask` has returned.
+#[cfg_attr(not(debug_assertions), inline(always))]
+pub(super) fn start_with<K: Key, Keys: SortedKeys<K>, Request, Rest>(
+    holder: &HolderState<K>,
+    keys: Keys,
+    ask: impl Fn(&K) -> ControlFlow<Result<Lease<K>, AcquireError>, Request>,
+    rest: impl FnOnce(KeyOrder<K>, Vec<Lease<K>>, Option<Request>) -> Rest,
+) -> ControlFlow<Result<Keys::Each<Lease<K>>, AcquireError>, Rest> {
+    // Remote keys are requested in windows, and many keys need renewals on the way.
+    let count = keys.sorted().len();
+    if holder.leases.remote().is_some() || count >= CLOCK_EVERY {
+        return Continue(rest(keys.into_order(), Vec::with_capacity(count), None));
+    }
+
+    // Each lease goes straight to its place in the result.
+    let mut places = keys.places();
+    let mut next = None;
+    for (key, position) in keys.sorted() {
+        match ask(key) {
+            Break(Ok(lease)) => places.as_mut()[*position] = Some(lease),
+            Break(Err(error)) => return Break(Err(error)),
+            Continue(request) => {
+                next = Some(request);
+                break;
+            }
+        }
+    }
+    if next.is_none() && are_fresh(holder, places.as_mut().iter().flatten()) {
+        // Drop the keys first: if one panics, a value that is being returned would leak.
+        drop(keys);
+        return Break(Ok(Keys::filled(places)));
+    }
+    let leases = take_sorted(keys.sorted(), places.as_mut());
+    Continue(rest(keys.into_order(), leases, next))
+}
+
+/// Takes the leases so far out of their places, in the order of their keys.
+#[inline(never)]
+fn take_sorted<K: Key>(keys: &[(K, usize)], places: &mut [Option<Lease<K>>]) -> Vec<Lease<K>> {
+    let mut leases = Vec::with_capacity(keys.len());
+    leases.extend(keys.iter().map_while(|(_, position)| places[*position].take()));
+    leases
+}
+
 impl<K: Key> Plan<K> {
     /// Begins the first attempt. Returns the result, or else the rest of the request, which the caller polls at once.
     #[inline]
-    pub(super) fn start(
-        self,
+    pub(super) fn start<Keys: SortedKeys<K>>(
+        &self,
         holder: &Arc<HolderState<K>>,
-    ) -> ControlFlow<Granted<K>, BoxedRequest<Vec<Lease<K>>>> {
-        self.start_with(
+        keys: Keys,
+    ) -> ControlFlow<Result<Keys::Each<Lease<K>>, AcquireError>, BoxedRequest<Vec<Lease<K>>>> {
+        start_with(
             holder,
-            |plan, key| plan.ask(holder, key),
-            |plan, leases, next| plan.into_rest(holder, leases, next),
+            keys,
+            |key| self.ask(holder, key),
+            |keys, leases, next| self.into_rest(holder, keys, leases, next),
         )
-    }
-
-    /// Acquires keys for as long as `ask` completes. Unless that is all, passes the leases so far to `rest`, with the request
-    /// that `ask` has returned.
-    #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(super) fn start_with<Request, Rest>(
-        self,
-        holder: &Arc<HolderState<K>>,
-        ask: impl Fn(&Self, &K) -> ControlFlow<Result<Lease<K>, AcquireError>, Request>,
-        rest: impl FnOnce(Self, Vec<Lease<K>>, Option<Request>) -> Rest,
-    ) -> ControlFlow<Granted<K>, Rest> {
-        let mut leases = Vec::with_capacity(self.keys.len());
-        // Remote keys are requested in windows, and many keys need renewals on the way.
-        if holder.leases.remote().is_some() || self.keys.len() >= CLOCK_EVERY {
-            return Continue(rest(self, leases, None));
-        }
-        while let Some(key) = self.keys.get(leases.len()) {
-            match ask(&self, key) {
-                Break(Ok(lease)) => leases.push(lease),
-                Break(Err(error)) => return Break(Err(error)),
-                Continue(next) => return Continue(rest(self, leases, Some(next))),
-            }
-        }
-        if !are_fresh(holder, &leases) {
-            return Continue(rest(self, leases, None));
-        }
-        self.keys.restore(&mut leases);
-        // Drop the keys first: if one panics, a value that is being returned would leak.
-        drop(self);
-        Break(Ok(leases))
     }
 
     /// Returns a request that makes attempts until one ends without losing a lease. The first continues from `leases`
@@ -120,6 +144,7 @@ impl<K: Key> Plan<K> {
     pub(super) fn into_rest(
         self,
         holder: &Arc<HolderState<K>>,
+        keys: KeyOrder<K>,
         mut leases: Vec<Lease<K>>,
         mut next: Option<Next<K>>,
     ) -> BoxedRequest<Vec<Lease<K>>> {
@@ -129,13 +154,13 @@ impl<K: Key> Plan<K> {
             let mut overruns = 0;
             while self.limit.is_some() || overruns < OVERRUNS_MAX {
                 let mut acquired = Acquired::new(&holder, mem::take(&mut leases));
-                if let Ok(granted) = self.attempt(&holder, &mut acquired, &mut next).await {
+                if let Ok(granted) = self.attempt(&holder, &keys, &mut acquired, &mut next).await {
                     let mut all = granted?;
-                    self.keys.restore(&mut all);
+                    keys.restore(&mut all);
                     // Last, so that the terms start now.
                     if renew_in_time(&holder, &mut all) {
                         // As in `start_with`.
-                        drop(self);
+                        drop(keys);
                         return Ok(all);
                     }
                 }
@@ -147,7 +172,7 @@ impl<K: Key> Plan<K> {
                 // Lets the timeout and other tasks run.
                 yield_once().await;
             }
-            let count = self.keys.len();
+            let count = keys.len();
             let reason =
                 format!("the holder's term is too short to acquire {count} leases at once");
             Err(AcquireError::Failed(reason.into()))
@@ -161,14 +186,15 @@ impl<K: Key> Plan<K> {
     async fn attempt(
         &self,
         holder: &Arc<HolderState<K>>,
+        keys: &KeyOrder<K>,
         acquired: &mut Acquired<'_, K>,
         next: &mut Option<Next<K>>,
     ) -> Result<Granted<K>, Lost> {
         let window_max = if self.other.is_none() { holder.backend().window() } else { 1 };
         let mut streak_start = 0;
-        while let Some(key) = self.keys.get(acquired.len()) {
+        while let Some(key) = keys.get(acquired.len()) {
             let done = acquired.len();
-            let window = (done - streak_start).min(window_max).min(self.keys.len() - done);
+            let window = (done - streak_start).min(window_max).min(keys.len() - done);
             if window <= 1 {
                 // Only keys of this process come with `next`, and they have no window.
                 let granted = match next.take().map_or_else(|| self.ask(holder, key), Continue) {
@@ -182,7 +208,7 @@ impl<K: Key> Plan<K> {
                 continue;
             }
             let mut sent = Vec::with_capacity(window);
-            for key in self.keys.range(done..done + window) {
+            for key in keys.range(done..done + window) {
                 sent.push(self.ask_plain(holder, key, Acquire::if_free));
             }
             for asked in sent {
@@ -239,9 +265,12 @@ impl<K: Key> Plan<K> {
 
 /// Returns whether each lease has a whole term left. The thread may have paused since a grant, or a lease may have been revoked.
 #[inline(always)]
-pub(super) fn are_fresh<K: Key>(holder: &HolderState<K>, leases: &[Lease<K>]) -> bool {
+pub(super) fn are_fresh<'a, K: Key>(
+    holder: &HolderState<K>,
+    mut leases: impl Iterator<Item = &'a Lease<K>>,
+) -> bool {
     let now = holder.time().now();
-    leases.iter().all(|lease| lease.tenure().is_fresh_at(now))
+    leases.all(|lease| lease.tenure().is_fresh_at(now))
 }
 
 /// Renews the leases. Returns `false` if one is lost, or if this was so slow that the first ones are about to expire.

@@ -12,8 +12,9 @@ use std::time::Instant;
 
 use super::acquire::Acquire;
 use super::acquired::{Acquired, CLOCK_EVERY};
-use super::attempts::{Granted, Next, Plan, are_fresh, renew_in_time};
+use super::attempts::{Granted, Next, Plan, are_fresh, renew_in_time, start_with};
 use super::composite::Composite;
+use super::key_order::{KeyOrder, SortedKeys};
 use super::lease::Lease;
 use crate::key::Key;
 use crate::leases::common::error::{AcquireError, Lost};
@@ -37,13 +38,22 @@ type Tried<K> = ControlFlow<Result<Lease<K>, AcquireError>, Unserved<K>>;
 impl<K: Key> Plan<K> {
     /// Blocks the thread until it has all leases, or `until` has passed.
     #[inline]
-    pub(super) fn wait(self, holder: &Arc<HolderState<K>>, until: Option<Instant>) -> Granted<K> {
-        let (Break(granted) | Continue(granted)) = self.start_with(
+    pub(super) fn wait<Keys: SortedKeys<K>>(
+        &self,
+        holder: &Arc<HolderState<K>>,
+        keys: Keys,
+        until: Option<Instant>,
+    ) -> Result<Keys::Each<Lease<K>>, AcquireError> {
+        let started = start_with(
             holder,
-            |plan, key| plan.try_key(holder, key, until),
-            |plan, leases, next| plan.wait_for_rest(holder, leases, next, until),
+            keys,
+            |key| self.try_key(holder, key, until),
+            |keys, leases, next| self.wait_for_rest(holder, keys, leases, next, until),
         );
-        granted
+        match started {
+            Break(granted) => granted,
+            Continue(granted) => granted.map(Keys::from_vec),
+        }
     }
 
     /// Returns whether a request for one of these keys alone would wait outside the queue.
@@ -92,45 +102,48 @@ impl<K: Key> Plan<K> {
         asked.map_continue(|request| Unserved { request, convoy_key: spin.key() })
     }
 
-    /// Continues from `leases` and `next`, where [`start_with`](Self::start_with) has stopped.
+    /// Continues from `leases` and `next`, where [`start_with`] has stopped.
     #[inline(never)]
     fn wait_for_rest(
-        self,
+        &self,
         holder: &Arc<HolderState<K>>,
+        keys: KeyOrder<K>,
         leases: Vec<Lease<K>>,
         next: Option<Unserved<K>>,
         until: Option<Instant>,
     ) -> Granted<K> {
         if !self.may_wait_outside(holder) {
             let next = next.map(|next| Next::Plain(next.request));
-            return Composite::from_boxed(self.into_rest(holder, leases, next)).wait_until(until);
+            return Composite::from_boxed(self.into_rest(holder, keys, leases, next))
+                .wait_until(until);
         }
         let mut acquired = Acquired::new(holder, leases);
-        if let Ok(granted) = self.finish_attempt(holder, &mut acquired, next, until) {
+        if let Ok(granted) = self.finish_attempt(holder, &keys, &mut acquired, next, until) {
             let mut all = granted?;
-            self.keys.restore(&mut all);
+            keys.restore(&mut all);
             // A wait in a queue has made the earlier leases idle, which only a renewal ends.
-            let is_ready = !acquired.has_waited() && are_fresh(holder, &all);
+            let is_ready = !acquired.has_waited() && are_fresh(holder, all.iter());
             if is_ready || renew_in_time(holder, &mut all) {
                 // Drop the keys first: if one panics, a value that is being returned would leak.
-                drop(self);
+                drop(keys);
                 return Ok(all);
             }
         }
         drop(acquired);
         // A lease was lost, perhaps during a nap that ended late. So the next attempts queue at once.
-        Composite::from_boxed(self.into_rest(holder, Vec::new(), None)).wait_until(until)
+        Composite::from_boxed(self.into_rest(holder, keys, Vec::new(), None)).wait_until(until)
     }
 
     /// Acquires the remaining keys in order. Fails with `Lost` if an earlier lease ends meanwhile.
     fn finish_attempt(
         &self,
         holder: &Arc<HolderState<K>>,
+        keys: &KeyOrder<K>,
         acquired: &mut Acquired<'_, K>,
         mut next: Option<Unserved<K>>,
         until: Option<Instant>,
     ) -> Result<Granted<K>, Lost> {
-        while let Some(key) = self.keys.get(acquired.len()) {
+        while let Some(key) = keys.get(acquired.len()) {
             let tried = match next.take() {
                 Some(unserved) => Continue(unserved),
                 None => self.try_key(holder, key, until),

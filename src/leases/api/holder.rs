@@ -5,7 +5,7 @@ use core::mem::ManuallyDrop;
 
 use super::acquire::Acquire;
 use super::acquire_all::{AcquireAll, AcquireArray};
-use super::key_order::KeyOrder;
+use super::key_order::{KeyArray, KeyOrder};
 use super::lease::Lease;
 use crate::id::Token;
 use crate::key::Key;
@@ -171,7 +171,8 @@ impl<K: Key> Holder<K> {
     where
         K: Ord,
     {
-        AcquireArray::new(self.acquire_all(keys))
+        let keys = KeyArray::new(keys.map(IntoKey::into_key));
+        AcquireArray::new(self.state.lane(), keys)
     }
 
     /// Returns a request like [`acquire`](Self::acquire) that also takes the key over from a holder of the same name. A

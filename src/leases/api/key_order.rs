@@ -1,12 +1,99 @@
 //! The two orders of a request for several keys: it acquires them sorted, and returns them as its caller has listed them.
 
-use core::mem;
+use core::array;
 use core::ops::Range;
 
 use crate::collections::short_list::ShortList;
 
+const ONE_EACH: &str = "there is one lease for each distinct key";
+
+/// The keys of a request that is not sent yet, in a vector or an array. With an array, free keys need no allocation.
+pub(super) trait SortedKeys<K> {
+    /// A container of the same kind, with an item for each key.
+    type Each<T>: AsMut<[T]> + TryFrom<Vec<T>>;
+
+    /// Returns the keys in ascending order, each with the position of its lease in the result.
+    fn sorted(&self) -> &[(K, usize)];
+
+    /// Returns an empty place for each key.
+    fn places<T>(&self) -> Self::Each<Option<T>>;
+
+    /// Takes the items out of places that are all filled.
+    fn filled<T>(places: Self::Each<Option<T>>) -> Self::Each<T>;
+
+    /// Moves the keys to the heap, for a request that has to wait.
+    fn into_order(self) -> KeyOrder<K>;
+
+    /// Converts the result of a request that has waited.
+    fn from_vec<T>(items: Vec<T>) -> Self::Each<T> {
+        items.try_into().ok().expect(ONE_EACH)
+    }
+}
+
+/// A fixed number of sorted keys.
+pub(super) struct KeyArray<K, const N: usize>([(K, usize); N]);
+
+impl<K: Ord, const N: usize> KeyArray<K, N> {
+    #[inline]
+    pub(super) fn new(keys: [K; N]) -> Self {
+        let mut keys = keys.into_iter();
+        let mut keys = array::from_fn(|position| (keys.next().expect("it has `N`"), position));
+        keys.sort_unstable();
+        Self(keys)
+    }
+
+    #[inline]
+    pub(super) fn has_duplicate(&self) -> bool {
+        self.0.windows(2).any(|pair| pair[0].0 == pair[1].0)
+    }
+}
+
+impl<K, const N: usize> SortedKeys<K> for KeyArray<K, N> {
+    type Each<T> = [T; N];
+
+    fn sorted(&self) -> &[(K, usize)] {
+        &self.0
+    }
+
+    fn places<T>(&self) -> [Option<T>; N] {
+        [const { None }; N]
+    }
+
+    #[inline]
+    fn filled<T>(mut places: [Option<T>; N]) -> [T; N] {
+        // `map` is not inlined.
+        array::from_fn(|at| places[at].take().expect(ONE_EACH))
+    }
+
+    fn into_order(self) -> KeyOrder<K> {
+        KeyOrder(self.0.into())
+    }
+}
+
 /// Sorted and distinct keys, each with the position of its lease in the result.
 pub(super) struct KeyOrder<K>(Vec<(K, usize)>);
+
+impl<K> SortedKeys<K> for KeyOrder<K> {
+    type Each<T> = Vec<T>;
+
+    fn sorted(&self) -> &[(K, usize)] {
+        &self.0
+    }
+
+    #[inline]
+    fn places<T>(&self) -> Vec<Option<T>> {
+        self.0.iter().map(|_| None).collect()
+    }
+
+    #[inline]
+    fn filled<T>(places: Vec<Option<T>>) -> Vec<T> {
+        places.into_iter().map(|place| place.expect(ONE_EACH)).collect()
+    }
+
+    fn into_order(self) -> Self {
+        self
+    }
+}
 
 impl<K> KeyOrder<K> {
     /// Sorts the keys. A repeated key counts where it is first listed.
@@ -25,11 +112,6 @@ impl<K> KeyOrder<K> {
         Self(keys)
     }
 
-    /// Moves the keys out, and leaves none.
-    pub(super) fn take(&mut self) -> Self {
-        Self(mem::take(&mut self.0))
-    }
-
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }
@@ -43,7 +125,6 @@ impl<K> KeyOrder<K> {
     }
 
     /// Takes an item for each of the sorted keys, and puts them in the caller's order.
-    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn restore<T>(&self, items: &mut [T]) {
         // A copy, as another attempt may need them again.
         let positions = &mut *ShortList::from_iter(self.0.iter().map(|(_, position)| *position));
