@@ -36,13 +36,15 @@ use crate::timers::Timer;
 /// How long overdue entries stay, if the registry does not set another time.
 const KEEP_OVERDUE: Duration = Duration::from_secs(30);
 
+#[repr(C)]
 pub(super) struct RegistryDirectory<K: Key, V> {
+    /// First, to be next to the counts of the `Arc`. A registration writes both in turn, so one cache line moves and not two.
+    state: Lock<State<K, V>>,
     pub(super) leases: Leases<K>,
     /// `None` for an in-process registry.
     pub(super) mirror: Option<Mirror<K, V>>,
     /// Its entries change only under the lock of `state`.
     store: Store<K, V>,
-    state: Lock<State<K, V>>,
 }
 
 /// Plain data under the lock.
@@ -100,11 +102,12 @@ impl<K: Key, V> State<K, V> {
         EntryId { hash, serial: self.last_serial }
     }
 
-    /// Withdraws an announced entry, and returns whether it was still announced.
-    fn withdraw(&mut self, id: EntryId) -> bool {
-        let at = self.announced.iter().position(|(other, _)| *other == id);
-        // This drops no key or value, as the thread that has announced the entry still has a clone.
-        at.map(|at| self.announced.swap_remove(at)).is_some()
+    /// Withdraws an entry and returns it, if it is still announced.
+    ///
+    /// Dropping the result drops no key or value, as the thread that has announced the entry still has a clone.
+    fn withdraw(&mut self, id: EntryId) -> Option<Entry<K, V>> {
+        let at = self.announced.iter().position(|(other, _)| *other == id)?;
+        Some(self.announced.swap_remove(at).1)
     }
 
     /// Sends an event to the watchers.
@@ -259,10 +262,10 @@ impl<K: Key, V: Send + Sync + 'static> RegistryDirectory<K, V> {
     fn insert(self: &Arc<Self>, entry: Entry<K, V>, origin: Origin) -> Insertion {
         let hash = self.store.hash(entry.key());
 
-        // 1. Collect the entries that may have the key, and announce this one.
+        // 1. Announce this entry, and collect the announced ones that may have its key.
+        let mut others = Vec::new();
         let mut state = self.state.lock();
         let id = state.new_id(hash);
-        let mut others = self.store.with_hash(hash);
         for (other_id, other) in &state.announced {
             if other_id.hash == hash {
                 others.push((*other_id, other.clone()));
@@ -272,7 +275,9 @@ impl<K: Key, V: Send + Sync + 'static> RegistryDirectory<K, V> {
         drop(state);
         let unless_entered = OnDrop(|| _ = self.state.lock().withdraw(id));
 
-        // 2. Without the lock, find the key's former owners, and check the lease.
+        // 2. Without the lock, find the key's former owners, and check the lease. An earlier entry that step 1 has not
+        // collected is in the store, or is gone. One that it has collected may be there too, and is then listed twice.
+        others.extend(self.store.with_hash(hash));
         let mut formers = Vec::new();
         for (other_id, other) in others {
             if other.key() != entry.key() {
@@ -294,20 +299,20 @@ impl<K: Key, V: Send + Sync + 'static> RegistryDirectory<K, V> {
         let mut later = Later::new();
         let mut state = self.state.lock();
         unless_entered.cancel();
-        let is_latest = state.withdraw(id);
+        let announced = state.withdraw(id);
         if state.is_closed && origin == Origin::Local {
             return Insertion::Closed;
         }
-        if !is_latest {
-            return Insertion::Stale(id);
-        }
+        let Some(announced) = announced else { return Insertion::Stale(id) };
         // A former owner that is still announced never appears. At most one of the others is in the store.
-        formers.retain(|(former, _)| !state.withdraw(*former) && self.store.contains(*former));
+        formers.retain(|(former, _)| {
+            state.withdraw(*former).is_none() && self.store.contains(*former)
+        });
         if let Some(&(former, cause)) = formers.first() {
-            let replaced = self.store.replace(former, id, entry.clone());
+            let replaced = self.store.replace(former, id, announced);
             state.removed(former, replaced, cause, &mut later);
         } else {
-            self.store.insert(id, entry.clone());
+            self.store.insert(id, announced);
         }
         state.added(hash, entry.clone(), &mut later);
         if origin == Origin::Foreign {
