@@ -10,7 +10,6 @@ use crate::id::{HolderId, Token};
 use crate::idle::{Relay, Subject};
 use crate::key::Key;
 use crate::leases::common::error::{Cause, Lost};
-use crate::leases::common::reply::Reply;
 use crate::leases::state::Tenure;
 use crate::leases::state::holder::TenureData;
 use crate::leases::state::loss_alarm::LossAlarm;
@@ -171,12 +170,14 @@ impl<K: Key> Watch<K> {
         self.tenure.watch_for_alarm();
     }
 
-    /// Revokes this lease, and no later one on the resource. The reply is ready when it is over.
-    pub(crate) fn revoke(&self, grace: Duration) -> Reply<()> {
-        let tenure = self.tenure.clone();
-        // If it is over already, the reply is ready at once.
-        let _ = tenure.revoke(grace);
-        Reply::new(key_free(tenure))
+    /// Revokes this lease, unless it has ended, and no later one on the resource.
+    pub(crate) fn revoke(&self, grace: Duration) {
+        self.tenure.revoke(grace);
+    }
+
+    /// Waits until the next request can be granted what this lease held.
+    pub(crate) async fn key_free(self) {
+        key_free(self.tenure).await;
     }
 
     /// See [`Keeper::pin`](crate::leases::state::grant::Keeper::pin).

@@ -322,10 +322,11 @@ impl<T, K: Key> ReadLease<T, K> {
         let Some(watch) = self.shared.latest.lock().watch.clone() else {
             return Reply::new(async {});
         };
-        let (over, shared) = (watch.revoke(grace), self.shared.clone());
+        watch.revoke(grace);
+        let shared = self.shared.clone();
         Reply::new(async move {
-            over.await;
             let last = (watch.token(), u64::MAX);
+            watch.key_free().await;
             shared.end_until(last);
             shared.readers.all_left(last).await;
         })

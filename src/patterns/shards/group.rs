@@ -236,7 +236,7 @@ impl Group {
             self.hand_over();
         } else {
             // Revoke these leases, and not the shards' present ones: a successor may have recorded its own by now.
-            leaving.iter().for_each(|holding| drop(holding.ask()));
+            leaving.iter().for_each(Holding::ask);
         }
     }
 
@@ -262,7 +262,7 @@ impl Group {
             }
         }
         drop(state);
-        leaving.iter().for_each(|holding| drop(holding.ask()));
+        leaving.iter().for_each(Holding::ask);
     }
 
     /// Returns whether a member is to own a shard.
@@ -299,8 +299,7 @@ impl Group {
     pub(super) fn ask_for(&self, shard: u64) {
         let holding = self.state.lock().holdings[shard as usize].clone();
         if let Some(holding) = holding.filter(|it| it.watch.cause().is_none()) {
-            // The caller queues for the shard, and need not wait for the reply.
-            drop(holding.ask());
+            holding.ask();
         }
     }
 
@@ -323,10 +322,10 @@ impl Group {
     pub(super) fn close(&self) -> Reply<()> {
         self.dismiss_members();
         let holdings: Vec<_> = self.state.lock().holdings.iter().flatten().cloned().collect();
-        let replies: Vec<_> = holdings.iter().map(Holding::ask).collect();
+        holdings.iter().for_each(Holding::ask);
         Reply::new(async {
-            for reply in replies {
-                reply.await;
+            for holding in holdings {
+                holding.watch.key_free().await;
             }
         })
     }
@@ -365,8 +364,8 @@ impl Sink for Group {
 impl Holding {
     /// Revokes the lease, with the time that its worker may take.
     #[inline]
-    fn ask(&self) -> Reply<()> {
-        self.watch.revoke(self.limit)
+    fn ask(&self) {
+        self.watch.revoke(self.limit);
     }
 }
 

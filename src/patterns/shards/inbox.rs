@@ -46,9 +46,12 @@ impl Inbox {
         Arc::new(Self(Lock::new(contents)))
     }
 
-    /// Adds shards, and wakes the member.
+    /// Adds shards and wakes the member, unless the inbox is closed.
     pub(super) fn add(&self, shards: impl IntoIterator<Item = u64>) {
         let mut contents = self.0.lock();
+        if contents.is_closed {
+            return;
+        }
         for shard in shards {
             if contents.queued.insert(shard) {
                 contents.shards.push_back(shard);
