@@ -21,6 +21,12 @@ pub(crate) fn convoys(report: &Report, pace: Pace) {
     let locks = KeyedRwLock::<u64>::new();
     let holder = Leases::<u64>::default().holder("me", TERM);
     cell(report, pace, "write", &|| locks.write(1).wait());
+    // Every tenth request writes.
+    let mixed = || match fastrand::u8(..10) {
+        0 => (Some(locks.write(1).wait()), None),
+        _ => (None, Some(locks.read(1).wait())),
+    };
+    cell(report, pace, "mixed", &mixed);
     cell(report, pace, "permit", &|| holder.permit(1, 1).wait().unwrap());
 }
 

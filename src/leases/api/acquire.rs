@@ -496,6 +496,9 @@ impl<K: Key> Acquire<K> {
                         (FirstTry::Rejected, Caller::Thread(spin)) => {
                             spin.pause(Some(convoy_key(&tenure)))
                         }
+                        (FirstTry::BehindReaders, Caller::Thread(spin)) => {
+                            spin.pause_behind_readers(convoy_key(&tenure))
+                        }
                         _ => false,
                     };
                     if !has_paused {
@@ -565,7 +568,7 @@ impl<K: Key> Acquire<K> {
             // SAFETY: the attempt has stored the lease.
             FirstTry::Granted => Dispatched::Ready(unsafe { self.hold_stored(true) }),
             // The attempt has admitted the request.
-            FirstTry::Rejected => Dispatched::MustPoll,
+            FirstTry::Rejected | FirstTry::BehindReaders => Dispatched::MustPoll,
             FirstTry::Skipped => {
                 match tenure.holder.leases.start_sweeper().and_then(|()| tenure.admit()) {
                     Ok(()) => Dispatched::MustPoll,

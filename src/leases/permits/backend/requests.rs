@@ -184,9 +184,7 @@ fn request<K: Key>(own: &Tenure<K>) -> PermitRequest {
 /// Returns the result of a first attempt that has found a conflicting holder with this role.
 fn behind(holder: Role) -> FirstTry {
     match holder {
-        // Readers can overlap forever, so a writer would wait outside the queue in vain. Once it is queued, later
-        // threads wait outside.
-        Role::Shared(_) => FirstTry::Skipped,
+        Role::Shared(_) => FirstTry::BehindReaders,
         _ => FirstTry::Rejected,
     }
 }
