@@ -277,7 +277,7 @@ impl<K: Key, V: Send + Sync + 'static> RegistryDirectory<K, V> {
 
         // 2. Without the lock, find the key's former owners, and check the lease. An earlier entry that step 1 has not
         // collected is in the store, or is gone. One that it has collected may be there too, and is then listed twice.
-        others.extend(self.store.with_hash(hash));
+        self.store.append_with_hash(hash, &mut others);
         let mut formers = Vec::new();
         for (other_id, other) in others {
             if other.key() != entry.key() {

@@ -88,16 +88,15 @@ impl<K: Key, V> Store<K, V> {
         K: Borrow<Q>,
         Q: Eq + ?Sized,
     {
-        let mut entries = self.with_hash(hash).into_iter();
-        Some(entries.find(|(_, entry)| entry.key().borrow() == key)?.1)
+        let mut entries = Vec::new();
+        self.append_with_hash(hash, &mut entries);
+        Some(entries.into_iter().find(|(_, entry)| entry.key().borrow() == key)?.1)
     }
 
-    /// Returns the entries that have a hash at one moment.
-    pub(super) fn with_hash(&self, hash: u64) -> Vec<(EntryId, Entry<K, V>)> {
-        let mut entries = Vec::new();
+    /// Appends the entries that have a hash at one moment to a list.
+    pub(super) fn append_with_hash(&self, hash: u64, entries: &mut Vec<(EntryId, Entry<K, V>)>) {
         let stripe = self.stripe(hash).lock();
         stripe.each_with_hash(hash, |id, stored| entries.push((id, stored.entry.clone())));
-        entries
     }
 
     pub(super) fn entry(&self, id: EntryId) -> Option<Entry<K, V>> {
