@@ -105,3 +105,25 @@ async fn a_key_that_stays_locked_fails_all_its_calls_and_delays_no_other_key() {
     jobs.push_with("key", "latest", RERUN).await.unwrap();
     assert_eq!(stored(&jobs).await.as_deref(), Some("latest"));
 }
+
+#[tokio::test]
+async fn a_removal_that_waits_for_a_lock_takes_the_rerun_that_the_lock_has_deferred() {
+    const COMMIT_ONCE_AWAITED: &str = "
+        DO $$ BEGIN
+            WHILE NOT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))) LOOP
+                PERFORM pg_sleep(0.001);
+            END LOOP;
+        END $$;
+        COMMIT";
+    let url = server().database("order_of_rerun_and_removal", "").await;
+    let jobs = connect(&url).migrate().claims().await.unwrap();
+    let client = client(&url).await;
+    jobs.push("key", "first").await.unwrap();
+    client.batch_execute("BEGIN; SELECT FROM leasehold.item FOR UPDATE").await.unwrap();
+    jobs.push_with("key", "latest", RERUN).await.unwrap();
+
+    let removed = jobs.remove("key");
+    timeout(DEADLINE, client.batch_execute(COMMIT_ONCE_AWAITED)).await.unwrap().unwrap();
+    assert_eq!(removed.await.unwrap().as_deref(), Some("latest"));
+    assert_eq!(stored(&jobs).await, None);
+}
