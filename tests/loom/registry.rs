@@ -2,6 +2,8 @@
 //! Run with `RUSTFLAGS="--cfg leasehold_loom"`, in release.
 
 use std::hash::{Hash, Hasher};
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use leasehold::clock::ManualClock;
@@ -18,6 +20,7 @@ const RECLAIMED: Duration = Duration::from_micros(10_001);
 
 struct World {
     clock: ManualClock,
+    leases: Leases<u64>,
     registry: Registry<u64, u64>,
 }
 
@@ -25,9 +28,9 @@ impl World {
     fn new() -> Self {
         let clock = ManualClock::new();
         let table = LeaseTable::builder().shards(1).hasher(Identity).clock(clock.clone());
-        let table = table.sweep_by_hand().build().unwrap();
-        let registry = Registry::from(Leases::from(table)).keep_overdue(Duration::ZERO);
-        Self { clock, registry }
+        let leases = Leases::from(table.sweep_by_hand().build().unwrap());
+        let registry = Registry::from(leases.clone()).keep_overdue(Duration::ZERO);
+        Self { clock, leases, registry }
     }
 
     fn provider(&self, name: &str) -> Provider<u64, u64> {
@@ -196,6 +199,37 @@ fn a_value_that_is_entered_late_against_the_next_owner() {
             outcomes.reach("done");
         });
     }
+}
+
+/// The late value is entered while the next owner searches for former ones. That owner finds it, announced or in the store,
+/// so the key never has two entries.
+#[test]
+fn the_next_owner_replaces_a_value_that_is_entered_during_its_search() {
+    explore(2, &["first", "replaced"], |outcomes| {
+        let World { clock, leases, registry } = World::new();
+        // The expired entry stays until it is replaced.
+        let registry = registry.keep_overdue(10 * TERM);
+        let late = registry.provider("late", TERM).register(1, 1).if_free();
+        let mut next = registry.provider("next", TERM).register(1, 2);
+        let next = thread::spawn(move || {
+            // The hand-over has too many schedules, and other models cover it.
+            loom::stop_exploring();
+            let polled = Pin::new(&mut next).poll(&mut Context::from_waker(Waker::noop()));
+            if polled.is_pending() {
+                clock.advance(RECLAIMED);
+                leases.sweep();
+            }
+            loom::explore();
+            match polled {
+                Poll::Ready(first) => (first.unwrap(), "first"),
+                Poll::Pending => (next.wait().unwrap(), "replaced"),
+            }
+        });
+        let _late = late.wait();
+        let (_owned, outcome) = next.join().unwrap();
+        assert_eq!(registry.len(), 1);
+        outcomes.reach(outcome);
+    });
 }
 
 // ---- lookups ------------------------------------------------------------------------------------------
