@@ -77,8 +77,8 @@ fn an_array_with_a_repeated_key_acquires_nothing() {
     let world = World::new();
     let me = world.holder("bob");
     let repeated = || me.acquire_array([2, 1, 3, 2]);
-    assert_eq!(repeated().wait().unwrap_err(), AcquireError::DuplicateKey);
     assert_eq!(Task::new(repeated()).poll().unwrap().unwrap_err(), AcquireError::DuplicateKey);
+    assert_eq!(repeated().wait().unwrap_err(), AcquireError::DuplicateKey);
     assert_eq!(world.leases.stats().grants, 0);
 }
 

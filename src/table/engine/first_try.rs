@@ -23,7 +23,7 @@ pub(crate) enum FirstTry {
     Granted,
     /// The resource appears to be held. This is a hint, and was not counted, as the caller may wait.
     Rejected,
-    /// Like `Rejected`, for a writer that has found only readers, and no queue.
+    /// Like `Rejected`, for a key that readers hold.
     BehindReaders,
     /// The request needs the general path, for example because the sweeper is not running yet or the page is full.
     Skipped,

@@ -181,7 +181,7 @@ fn request<K: Key>(own: &Tenure<K>) -> PermitRequest {
     }
 }
 
-/// Returns the result of a first attempt that has found a conflicting holder with this role.
+/// Returns the result of a first attempt that has to wait for a holder with this role.
 fn behind(holder: Role) -> FirstTry {
     match holder {
         Role::Shared(_) => FirstTry::BehindReaders,
@@ -189,10 +189,10 @@ fn behind(holder: Role) -> FirstTry {
     }
 }
 
-/// Like [`behind`], for a semaphore without room, which therefore has a holder.
+/// Like [`behind`], for a semaphore that has a queue or no room.
 #[cold]
-fn behind_newest<K>(shard: &Shard<K>, semaphore: usize) -> FirstTry {
-    behind(shard.grants[shard.semaphores[semaphore].newest_grant].role)
+fn behind_newest<K: Key>(shard: &Shard<K>, semaphore: usize) -> FirstTry {
+    shard.grants_of(semaphore).next().map_or(FirstTry::Rejected, |(_, grant)| behind(grant.role))
 }
 
 /// Tells these holders that a request has queued behind them.
@@ -222,9 +222,13 @@ impl<K: Key> Backend<K> for PermitTable<K> {
             }
         }
         let (mut lookup, mut shard) = self.find(at, &own.key, true);
-        if lookup.semaphore.is_some_and(|found| shard.semaphores[found].has_waiters()) {
+        if let Some(found) = lookup.semaphore.filter(|it| shard.semaphores[*it].has_waiters()) {
             // Only the general path starts the sweeper.
-            return if self.time.is_swept() { FirstTry::Rejected } else { FirstTry::Skipped };
+            return if self.time.is_swept() {
+                behind_newest(&shard, found)
+            } else {
+                FirstTry::Skipped
+            };
         }
         let now = self.time.now_if_granting(terms.granted_ticks);
         if now == NOT_GRANTING {
