@@ -8,7 +8,7 @@ use core::time::Duration;
 use core::{fmt, mem};
 
 use super::acquire::POLLED_AGAIN;
-use super::attempts::{Granted, OtherKind, Plan};
+use super::attempts::{Granted, GrantedFor, OtherKind, Plan};
 use super::composite::{Composite, deadline_after};
 use super::key_order::{KeyArray, KeyOrder, SortedKeys};
 use super::lease::Lease;
@@ -224,7 +224,7 @@ impl<K: Key, Keys: SortedKeys<K>> Request<K, Keys> {
     }
 
     #[inline]
-    fn wait(&mut self) -> Result<Keys::Each<Lease<K>>, AcquireError> {
+    fn wait(&mut self) -> GrantedFor<K, Keys> {
         // First, as the time for the free keys counts too.
         let until = deadline_after(self.plan.limit);
         match mem::replace(&mut self.stage, Stage::Done) {
@@ -235,7 +235,7 @@ impl<K: Key, Keys: SortedKeys<K>> Request<K, Keys> {
     }
 
     #[inline]
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Keys::Each<Lease<K>>, AcquireError>> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<GrantedFor<K, Keys>> {
         let Self { holder, plan, stage } = self;
         *stage = match mem::replace(stage, Stage::Done) {
             Stage::Unsent(keys) => match plan.start(holder, keys) {

@@ -1,6 +1,6 @@
 //! How a request for several leases gets them: in an order that is the same for all holders, so without deadlock.
 //!
-//! 1. [`Plan::start`] acquires a few keys of this process while they are free. Most requests end here, without a future.
+//! 1. [`start_with`] acquires a few keys of this process while they are free. Most requests end here, without a future.
 //! 2. [`Plan::attempt`] continues from there, and [keeps](Acquired) the earlier leases while it waits for the next.
 //! 3. The loop in [`Plan::into_rest`] renews them all. If one was lost, it releases the others and makes another attempt.
 //!
@@ -30,6 +30,9 @@ use crate::table::waiting::queues::MaxWaiters;
 const OVERRUNS_MAX: u32 = 16;
 
 pub(super) type Granted<K> = Result<Vec<Lease<K>>, AcquireError>;
+
+/// Like [`Granted`], with the leases in the same kind of container as the keys.
+pub(super) type GrantedFor<K, Keys> = Result<<Keys as SortedKeys<K>>::Each<Lease<K>>, AcquireError>;
 
 /// A request for one key after its first poll: its result, or else the request.
 pub(in crate::leases) type Asked<K> = ControlFlow<Result<Lease<K>, AcquireError>, Next<K>>;
@@ -85,7 +88,7 @@ pub(super) fn start_with<K: Key, Keys: SortedKeys<K>, Request, Rest>(
     keys: Keys,
     ask: impl Fn(&K) -> ControlFlow<Result<Lease<K>, AcquireError>, Request>,
     rest: impl FnOnce(KeyOrder<K>, Vec<Lease<K>>, Option<Request>) -> Rest,
-) -> ControlFlow<Result<Keys::Each<Lease<K>>, AcquireError>, Rest> {
+) -> ControlFlow<GrantedFor<K, Keys>, Rest> {
     // Remote keys are requested in windows, and many keys need renewals on the way.
     let count = keys.sorted().len();
     if holder.leases.remote().is_some() || count >= CLOCK_EVERY {
@@ -129,7 +132,7 @@ impl<K: Key> Plan<K> {
         &self,
         holder: &Arc<HolderState<K>>,
         keys: Keys,
-    ) -> ControlFlow<Result<Keys::Each<Lease<K>>, AcquireError>, BoxedRequest<Vec<Lease<K>>>> {
+    ) -> ControlFlow<GrantedFor<K, Keys>, BoxedRequest<Vec<Lease<K>>>> {
         start_with(
             holder,
             keys,

@@ -12,7 +12,7 @@ use std::time::Instant;
 
 use super::acquire::Acquire;
 use super::acquired::{Acquired, CLOCK_EVERY};
-use super::attempts::{Granted, Next, Plan, are_fresh, renew_in_time, start_with};
+use super::attempts::{Granted, GrantedFor, Next, Plan, are_fresh, renew_in_time, start_with};
 use super::composite::Composite;
 use super::key_order::{KeyOrder, SortedKeys};
 use super::lease::Lease;
@@ -43,7 +43,7 @@ impl<K: Key> Plan<K> {
         holder: &Arc<HolderState<K>>,
         keys: Keys,
         until: Option<Instant>,
-    ) -> Result<Keys::Each<Lease<K>>, AcquireError> {
+    ) -> GrantedFor<K, Keys> {
         let started = start_with(
             holder,
             keys,
