@@ -195,7 +195,7 @@ impl<K: Key, V: Send + 'static> Shared<K, V> {
         spin: &mut Option<Spin>,
         queued: &mut Option<Queued<'a>>,
     ) -> Option<Loan<'a, K, V>> {
-        if spin.get_or_insert_with(|| Spin::new(Backoff::Always, None)).pause(None) {
+        if spin.get_or_insert_with(|| Spin::new(Backoff::Always, None)).pause(&|| None) {
             return None;
         }
         if !cell.state().load().is_borrowed() {

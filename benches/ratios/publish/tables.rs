@@ -461,6 +461,7 @@ const OTHERS: Table = Table {
         ("A request among 512 threads, worst type | two threads", "large_pool_worst_512/two"),
         ("A writer in a convoy of 128 threads, CPU time | a `KeyedLock`", "convoy_write_t128/lock"),
         ("The same if nine in ten requests read | a `KeyedLock`", "convoy_mixed_t128/lock"),
+        ("The same with 512 threads | a `KeyedLock`", "convoy_mixed_t512/lock"),
         (
             "The maximum time of a grant while a table grows to a million keys, in a run's median repetition | `dashmap`",
             "grow_max/dashmap",

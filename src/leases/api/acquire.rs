@@ -17,12 +17,15 @@
 use core::convert::identity;
 use core::fmt;
 use core::future::Future;
+use core::hash::BuildHasher;
 use core::mem::{self, ManuallyDrop};
 use core::ops::ControlFlow;
 use core::pin::Pin;
 use core::ptr;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
+
+use foldhash::fast::FixedState;
 
 use super::keyed_lock::LockLease;
 use super::lease::Lease;
@@ -327,9 +330,9 @@ impl<K: Key> Acquire<K> {
     ///
     /// By default, a thread that finds its key held spins and sleeps briefly before it queues, and later requests can
     /// overtake it meanwhile. This prevents a lock convoy, in which each lease costs a context switch. It normally takes up
-    /// to 200 µs. If many threads loop on the key, it can take up to 10 ms, so that their queue drains. At least half of a
-    /// [`timeout`](Self::timeout) is left for the queue, unless the thread is descheduled. With a large timer slack, as in
-    /// background threads on Android and macOS, the thread can get its key one slack late.
+    /// to 200 µs. If threads loop on the key, it can take 140 µs for each of them, and at most 140 ms, so that their queue
+    /// drains. At least half of a [`timeout`](Self::timeout) is left for the queue, unless the thread is descheduled. With a
+    /// large timer slack, as in background threads on Android and macOS, the thread can get its key one slack late.
     ///
     /// With `strict_fifo` the request does none of this, and so threads that loop on one key can form a convoy.
     /// Tasks, and requests with [`max_waiters`](Self::max_waiters), always queue at once.
@@ -494,10 +497,10 @@ impl<K: Key> Acquire<K> {
                 Start::Tried(tenure, tried) => {
                     let has_paused = match (&tried, &mut caller) {
                         (FirstTry::Rejected, Caller::Thread(spin)) => {
-                            spin.pause(Some(convoy_key(&tenure)))
+                            spin.pause(&|| convoy_key(&tenure))
                         }
                         (FirstTry::BehindReaders, Caller::Thread(spin)) => {
-                            spin.pause_behind_readers(convoy_key(&tenure))
+                            spin.pause_behind_readers(&|| convoy_key(&tenure))
                         }
                         _ => false,
                     };
@@ -820,11 +823,10 @@ impl<K: Key> Acquire<K> {
     }
 }
 
-/// Returns a hash of the key of a request for a backend, without running the user's code. Only a request that the index
-/// counts has stored one. For the others, all keys of their leases count as one.
-fn convoy_key<K: Key>(tenure: &Tenure<K>) -> u32 {
-    let of_leases = || Arc::as_ptr(&tenure.holder.leases).addr() as u32;
-    tenure.counted().map_or_else(of_leases, |counted| counted.0)
+/// Returns a hash of the key of a request for a backend, or `None` if its `Hash` panics. The next attempt calls that too.
+fn convoy_key<K: Key>(tenure: &Tenure<K>) -> Option<u32> {
+    let hasher = FixedState::with_seed(Arc::as_ptr(&tenure.holder.leases).addr() as u64);
+    panics::catch(|| hasher.hash_one(&tenure.key) as u32)
 }
 
 /// Makes a lease of an indexed one that readers of ends must know of, or that must not be granted after all.

@@ -134,7 +134,7 @@ pub(crate) fn spin_until_free<K: Key>(blocked: &Blocked<K>, spin: &mut Spin) -> 
     if is_compared && has_tag_collision(blocked) {
         return false;
     }
-    while spin.pause(Some(blocked.hash.0)) {
+    while spin.pause(&|| Some(blocked.hash.0)) {
         if !blocked.has_match() {
             return true;
         }

@@ -16,7 +16,7 @@ use core::num::NonZeroU64;
 use core::time::Duration;
 
 use crate::collections::key_index::KeyIndex;
-use crate::sync::convoy::{Backoff, Spin, record_turn, relax};
+use crate::sync::convoy::{Backoff, Sleeper, Spin, record_turn, relax};
 use crate::sync::{Lock, thread, time};
 
 /// Identifies a loan within its stripe.
@@ -232,7 +232,7 @@ impl<'a, K: Borrow<Q>, V, Q: Eq + ?Sized> Place<'a, K, V, Q> {
     fn contend(&self, ticket: Ticket, patience: Patience) -> Attempt<V> {
         let (Patience::GiveUp(limit) | Patience::DeclareHung(limit)) = patience;
         let mut spin = Spin::new(Backoff::Always, Some(limit));
-        while spin.pause(Some(self.hash as u32)) {
+        while spin.pause(&|| Some(self.hash as u32)) {
             // The borrower needs the stripe's lock to return the value, so leave that free for most of the time.
             relax(4);
             match self.lend(&mut self.stripe.lock(), ticket) {
@@ -242,11 +242,12 @@ impl<'a, K: Borrow<Q>, V, Q: Eq + ?Sized> Place<'a, K, V, Q> {
         }
 
         let queued_at = time::now();
+        let _sleeper = spin.key().map(Sleeper::new);
         let attempt = self.wait(ticket, patience);
         if let Some(key) = spin.key() {
-            // In a convoy, as many threads have queued behind this one as were served ahead of it.
-            let waiters = self.stripe.lock().waiters.len();
-            record_turn(Some(key), queued_at, waiters as u32);
+            // In a convoy, other threads have queued behind this one.
+            let has_waiters = !self.stripe.lock().waiters.is_empty();
+            record_turn(has_waiters.then_some(key), queued_at);
         }
         // The caller may be a task whose executor parks this thread too, and whose wake-up the wait has consumed.
         thread::current().unpark();
