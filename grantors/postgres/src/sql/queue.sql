@@ -517,31 +517,71 @@ CREATE OR REPLACE FUNCTION {schema}.buried(
     SELECT * FROM {schema}.buried_page(queue, NULL, NULL)
 $leasehold$;
 
--- Removes an item that no worker has, and returns it.
+-- Removes an item that no worker has, and its follow-up. Returns the later of the two.
 CREATE OR REPLACE FUNCTION {schema}.remove(queue text, of_key text) RETURNS text
 LANGUAGE plpgsql {by_index} AS $leasehold$
 DECLARE
-    place tid;
+    item_place tid;
+    follow_up_place tid;
     removed text;
+    later text;
 BEGIN
-    PERFORM {schema}.durable(), {schema}.promote(queue COLLATE "C", of_key);
-    SELECT i.ctid INTO place FROM {schema}.item i
+    PERFORM {schema}.durable();
+    -- The common case needs no subtransaction: the item is not locked, and has no follow-up.
+    SELECT i.ctid INTO item_place FROM {schema}.item i
         WHERE i.key = ANY (ARRAY[of_key COLLATE "C"]) AND i.space = queue COLLATE "C"
             AND (i.claim IS NULL OR i.due <= clock_timestamp())
+            AND NOT EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = queue COLLATE "C" AND f.key = of_key COLLATE "C")
         ORDER BY i.key FOR UPDATE SKIP LOCKED;
-    IF NOT FOUND THEN
-        -- Wait for the lock. If a claim has it, the claimed row would stay locked, so this block is rolled back.
+    IF FOUND THEN
+        DELETE FROM {schema}.item i WHERE i.ctid = item_place RETURNING i.item INTO removed;
+        RETURN {schema}.readable(removed);
+    END IF;
+    FOR attempt IN 1..1000 LOOP
+        -- Go on while there is an item that no worker has, or only a follow-up.
+        IF NOT coalesce(
+            (SELECT i.claim IS NULL OR i.due <= clock_timestamp() FROM {schema}.item i
+                WHERE i.key = ANY (ARRAY[of_key COLLATE "C"]) AND i.space = queue COLLATE "C" ORDER BY i.key),
+            EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = queue COLLATE "C" AND f.key = of_key COLLATE "C")
+        ) THEN
+            RETURN NULL;
+        END IF;
         BEGIN
-            SELECT i.ctid INTO STRICT place FROM {schema}.item i
+            -- 1. Wait for one row, without a lock on the other. Transactions lock them in either order, so that could deadlock.
+            IF attempt % 2 = 1 THEN
+                PERFORM FROM {schema}.item i
+                    WHERE i.key = ANY (ARRAY[of_key COLLATE "C"]) AND i.space = queue COLLATE "C"
+                        AND (i.claim IS NULL OR i.due <= clock_timestamp())
+                    ORDER BY i.key FOR UPDATE;
+            ELSE
+                PERFORM FROM {schema}.follow_up f WHERE f.space = queue COLLATE "C" AND f.key = of_key COLLATE "C" FOR UPDATE;
+            END IF;
+            -- 2. Lock both, without waiting.
+            SELECT f.ctid INTO follow_up_place FROM {schema}.follow_up f
+                WHERE f.space = queue COLLATE "C" AND f.key = of_key COLLATE "C" FOR UPDATE SKIP LOCKED;
+            SELECT i.ctid INTO item_place FROM {schema}.item i
                 WHERE i.key = ANY (ARRAY[of_key COLLATE "C"]) AND i.space = queue COLLATE "C"
                     AND (i.claim IS NULL OR i.due <= clock_timestamp())
-                ORDER BY i.key FOR UPDATE;
-        EXCEPTION WHEN no_data_found THEN
-            RETURN NULL;
+                ORDER BY i.key FOR UPDATE SKIP LOCKED;
+            -- 3. Check that neither was skipped. This takes one snapshot, as `promote` moves a job between the tables.
+            IF follow_up_place IS DISTINCT FROM (
+                SELECT f.ctid FROM {schema}.follow_up f WHERE f.space = queue COLLATE "C" AND f.key = of_key COLLATE "C"
+            ) OR item_place IS DISTINCT FROM (
+                SELECT i.ctid FROM {schema}.item i
+                    WHERE i.key = ANY (ARRAY[of_key COLLATE "C"]) AND i.space = queue COLLATE "C" ORDER BY i.key
+            ) THEN
+                RAISE SQLSTATE 'LH000';
+            END IF;
+            -- 4. Delete both. A user's trigger may keep a row or add one, so the check comes first.
+            DELETE FROM {schema}.follow_up f WHERE f.ctid = follow_up_place RETURNING f.item INTO later;
+            DELETE FROM {schema}.item i WHERE i.ctid = item_place RETURNING i.item INTO removed;
+            RETURN {schema}.readable(coalesce(later, removed));
+        EXCEPTION WHEN SQLSTATE 'LH000' THEN
+            -- The rollback has unlocked both rows, also an item that was claimed during the wait.
         END;
-    END IF;
-    DELETE FROM {schema}.item i WHERE i.ctid = place RETURNING i.item INTO removed;
-    RETURN {schema}.readable(removed);
+    END LOOP;
+    RAISE 'cannot lock job % of queue %', quote_literal({schema}.readable(of_key)), quote_literal({schema}.readable(queue))
+        USING HINT = 'A row security policy forbids it, or other transactions keep locking it.';
 END
 $leasehold$;
 
@@ -554,6 +594,10 @@ DECLARE
 BEGIN
     PERFORM {schema}.durable();
     PERFORM {schema}.promote(queue COLLATE "C", of_key);
+    IF EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = queue COLLATE "C" AND f.key = of_key COLLATE "C") THEN
+        -- The item is claimed, or the follow-up is about to replace it.
+        RETURN false;
+    END IF;
     IF current_setting('transaction_isolation') = 'serializable' THEN
         -- An UPDATE would read the index page that it writes, as other calls do. An upsert finds the row without a
         -- predicate lock. It is rolled back unless it has found a buried item.

@@ -36,6 +36,7 @@ mod psql;
 #[cfg(feature = "serde")]
 mod queue;
 mod reads;
+mod removals;
 mod reruns;
 mod rolling;
 mod session;

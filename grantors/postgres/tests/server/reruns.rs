@@ -135,7 +135,7 @@ async fn an_item_that_was_replaced_during_its_claim_does_not_run_while_its_follo
     let [user, worker] = Session::open("rerunning_claimed_twice").await;
     let claimed = "SELECT string_agg(item, ' ') FROM item WHERE claim IS NOT NULL";
     for level in ISOLATION_LEVELS {
-        for call in ["rerun('', 'k', 'third')", "remove('', 'k')", "unbury('', 'k')"] {
+        for call in ["rerun('', 'k', 'third')", "unbury('', 'k')"] {
             // A returned item suits the fast path, and a failed one does not.
             for end in ["return", "retry"] {
                 user.run("TRUNCATE item, follow_up, idle; SELECT push('', 'k', 'first')").await;

@@ -6,6 +6,7 @@ use leasehold_postgres::claims::{Claims, PushError, PushOptions};
 use leasehold_postgres::connect;
 use tokio::time::timeout;
 
+use crate::session::Session;
 use crate::support::{DEADLINE, client, server};
 
 const RERUN: PushOptions = PushOptions::new().rerun();
@@ -125,5 +126,22 @@ async fn a_removal_that_waits_for_a_lock_takes_the_rerun_that_the_lock_has_defer
     let removed = jobs.remove("key");
     timeout(DEADLINE, client.batch_execute(COMMIT_ONCE_AWAITED)).await.unwrap().unwrap();
     assert_eq!(removed.await.unwrap().as_deref(), Some("latest"));
+    assert_eq!(stored(&jobs).await, None);
+}
+
+#[tokio::test]
+async fn a_removal_takes_the_rerun_that_another_transaction_is_applying() {
+    let url = server().database("order_of_settling_and_removal", "").await;
+    let jobs = connect(&url).migrate().claims().await.unwrap();
+    let holder = Session(client(&url).await);
+    let settler = Session(client(&url).await);
+    jobs.push("key", "first").await.unwrap();
+    holder.run("BEGIN; SELECT FROM leasehold.item FOR UPDATE").await;
+    jobs.push_with("key", "latest", RERUN).await.unwrap();
+    settler.run("BEGIN; SELECT leasehold.settle(space) FROM leasehold.item").await;
+    holder.run("COMMIT").await;
+
+    let removed = settler.run_once_awaited("COMMIT", jobs.remove("key")).await;
+    assert_eq!(removed.unwrap().as_deref(), Some("latest"));
     assert_eq!(stored(&jobs).await, None);
 }
