@@ -330,9 +330,9 @@ impl<K: Key> Acquire<K> {
     ///
     /// By default, a thread that finds its key held spins and sleeps briefly before it queues, and later requests can
     /// overtake it meanwhile. This prevents a lock convoy, in which each lease costs a context switch. It normally takes up
-    /// to 200 µs. If threads loop on the key, it can take 140 µs for each of them, and at most 140 ms, so that their queue
-    /// drains. At least half of a [`timeout`](Self::timeout) is left for the queue, unless the thread is descheduled. With a
-    /// large timer slack, as in background threads on Android and macOS, the thread can get its key one slack late.
+    /// to 200 µs. If many threads loop on the key, it can take up to 10 ms, so that their queue drains. At least half of a
+    /// [`timeout`](Self::timeout) is left for the queue, unless the thread is descheduled. With a large timer slack, as in
+    /// background threads on Android and macOS, the thread can get its key one slack late.
     ///
     /// With `strict_fifo` the request does none of this, and so threads that loop on one key can form a convoy.
     /// Tasks, and requests with [`max_waiters`](Self::max_waiters), always queue at once.

@@ -96,7 +96,7 @@ impl<K: Key, V> LeasedMap<K, V> {
     /// After that the call fails with `Hung`, and later calls fail immediately until the closure returns or the key is
     /// [reset](Self::reset). The setting applies to this handle and its future clones.
     ///
-    /// The time counts from the end of a [wait outside the queue](crate::docs::holding#convoys), which can add half as much.
+    /// The time counts from the end of a [wait outside the queue](crate::docs::holding#convoys), which adds at most 10 ms.
     #[must_use]
     pub fn max_wait(mut self, limit: Duration) -> Self {
         self.max_wait = limit;

@@ -1,11 +1,11 @@
 //! An estimate of how many threads sleep for a key, in its queue or outside it.
 //!
-//! Keys share a fixed number of counters, so an estimate can be too high. It only sets the length of a nap.
+//! Keys share a fixed number of counters, so an estimate can be too high. It only decides how long a thread naps.
 
 use crate::sync::std_atomic::{AtomicU32, Ordering};
 
 /// Only a thread that is about to block writes a counter, so they need no padding.
-static CROWDS: [AtomicU32; 256] = [const { AtomicU32::new(0) }; 256];
+static CROWDS: [AtomicU32; 1024] = [const { AtomicU32::new(0) }; 1024];
 
 fn crowd_of(key: u32) -> &'static AtomicU32 {
     &CROWDS[key as usize % CROWDS.len()]
