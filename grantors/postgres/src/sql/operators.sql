@@ -47,14 +47,22 @@ BEGIN
             USING ERRCODE = 'invalid_parameter_value';
     END IF;
     PERFORM {schema}.durable();
-    -- Waits for a renewal in progress, which `revoke` would answer with 'busy'. A call that would change nothing takes no
+    -- Waits for a renewal in progress, which `revoke` would answer with 'busy'. A call that would change nothing keeps no
     -- lock, as its transaction may stay open.
-    SELECT l.* INTO live FROM {schema}.lease l
-        WHERE l.key = revoke_lease.key COLLATE "C" AND l.space = name_space COLLATE "C"
-            AND l.id IS NOT NULL AND l.expires > clock_timestamp()
-            AND (l.grace IS NULL OR revoke_lease.grace < l.grace OR clock_timestamp() + revoke_lease.grace < l.grace_ends
-                OR l.grace >= interval '0' AND l.expires > l.grace_ends + interval '10 s')
-        FOR NO KEY UPDATE;
+    BEGIN
+        SELECT l.* INTO live FROM {schema}.lease l
+            WHERE l.key = revoke_lease.key COLLATE "C" AND l.space = name_space COLLATE "C"
+                AND l.id IS NOT NULL AND l.expires > clock_timestamp()
+                AND (l.grace IS NULL OR revoke_lease.grace < l.grace OR clock_timestamp() + revoke_lease.grace < l.grace_ends
+                    OR l.grace >= interval '0' AND l.expires > l.grace_ends + interval '10 s')
+            FOR NO KEY UPDATE;
+        IF NOT FOUND THEN
+            RAISE SQLSTATE 'LH000';
+        END IF;
+    EXCEPTION WHEN SQLSTATE 'LH000' THEN
+        -- The rollback has unlocked a row that was released or revoked just now.
+    END;
+    -- Outside the block, because a subtransaction that notifies keeps 8 kB until the transaction ends.
     IF FOUND THEN
         PERFORM {schema}.revoke(name_space COLLATE "C", key, live.token, grace);
         -- A client before revision 7 has reserved the key for its whole grace, and shows no sign of life. Only an operator

@@ -10,8 +10,10 @@
 --   lost       | its id   | over: it is as good as ready, or is buried if that was its last attempt, unless it `is_batched`
 --   buried     | NULL     | infinity
 --
--- A renewal skips a locked row, so only its worker may keep the row of a claimed item locked. The upserts of `rerun` and
--- `unbury` lock it for a moment, and roll that back within the call.
+-- A renewal skips a locked row, so only its worker may keep the row of a claimed item locked. A condition does not ensure
+-- that: an upsert locks a row before it checks it, and READ COMMITTED does so with a row that has changed since the snapshot.
+-- So any other call that can run in a user's transaction locks an item in a block, which it rolls back (LH000) unless it
+-- changes the item. The change belongs in the same block, or the row would need a multixact.
 CREATE TABLE IF NOT EXISTS {schema}.item (
     key text COLLATE "C" NOT NULL,
     space text COLLATE "C" NOT NULL,
@@ -223,10 +225,13 @@ BEGIN
     IF NOT FOUND THEN
         RETURN;
     END IF;
-    SELECT i.ctid INTO place FROM {schema}.item i
-        WHERE i.key = ANY (ARRAY[of_key]) AND i.space = queue AND (i.claim IS NULL OR i.due <= clock_timestamp())
-        ORDER BY i.key FOR UPDATE SKIP LOCKED;
-    IF FOUND THEN
+    BEGIN
+        SELECT i.ctid INTO place FROM {schema}.item i
+            WHERE i.key = ANY (ARRAY[of_key]) AND i.space = queue AND (i.claim IS NULL OR i.due <= clock_timestamp())
+            ORDER BY i.key FOR UPDATE SKIP LOCKED;
+        IF NOT FOUND THEN
+            RAISE SQLSTATE 'LH000';
+        END IF;
         UPDATE {schema}.item i SET
             item = later.item, priority = later.priority, max_attempts = later.max_attempts,
             attempts = 0, last_error = NULL, claim = NULL,
@@ -234,13 +239,14 @@ BEGIN
             due = CASE WHEN i.priority = later.priority AND later.due <= clock_timestamp()
                 THEN least(i.due, later.due) ELSE later.due END
             WHERE i.ctid = place;
-    ELSE
+    EXCEPTION WHEN SQLSTATE 'LH000' THEN
+        -- The item is missing, locked or claimed. The rollback has unlocked one that was claimed just now.
         -- ON CONFLICT alone would wait for a transaction that is finishing the item.
         INSERT INTO {schema}.item (key, space, item, priority, due, max_attempts)
             SELECT of_key, queue, later.item, later.priority, later.due, later.max_attempts WHERE (
                 SELECT i.key FROM {schema}.item i WHERE i.key = ANY (ARRAY[of_key]) AND i.space = queue ORDER BY i.key
             ) IS NULL ON CONFLICT (key, space) DO NOTHING;
-    END IF;
+    END;
     IF FOUND THEN
         DELETE FROM {schema}.follow_up f WHERE f.space = queue AND f.key = of_key;
         PERFORM {schema}.wake(queue);
@@ -333,10 +339,17 @@ BEGIN
         SELECT i.ctid INTO place FROM {schema}.item i
             WHERE i.key = ANY (ARRAY[owed.key]) AND i.space = queue AND i.token = owed.token AND i.attempts > 0 ORDER BY i.key;
         IF FOUND THEN
-            UPDATE {schema}.item i SET attempts = i.attempts - 1
-                WHERE i.ctid = (SELECT o.ctid FROM {schema}.item o WHERE o.ctid = place FOR NO KEY UPDATE SKIP LOCKED);
-            -- The row is locked or has just changed, so the refund is still owed.
-            CONTINUE WHEN NOT FOUND;
+            BEGIN
+                UPDATE {schema}.item i SET attempts = i.attempts - 1 WHERE i.ctid = (
+                    SELECT o.ctid FROM {schema}.item o WHERE o.ctid = place AND (o.claim IS NULL OR o.due <= clock_timestamp())
+                        FOR NO KEY UPDATE SKIP LOCKED);
+                IF NOT FOUND THEN
+                    RAISE SQLSTATE 'LH000';
+                END IF;
+            EXCEPTION WHEN SQLSTATE 'LH000' THEN
+                -- The row is locked or has just changed, so the refund is still owed.
+                CONTINUE;
+            END;
         END IF;
         DELETE FROM {schema}.pending_refund r WHERE r.space = queue AND r.token = owed.token AND r.claim = owed.claim;
     END LOOP;
@@ -440,7 +453,7 @@ RETURNS boolean LANGUAGE sql IMMUTABLE AS
 -- Applies what follows from ended claims: promotes follow-ups, and buries items that were lost in their last attempt.
 -- A logical subscriber gets these changes from its publisher. A duplicate key would stop the replication.
 -- No worker hears of these burials, so each raises the warning LH003, which the client logs.
-CREATE OR REPLACE FUNCTION {schema}.bury_lost(of_space text) RETURNS void LANGUAGE plpgsql AS $leasehold$
+CREATE OR REPLACE FUNCTION {schema}.bury_lost(of_space text) RETURNS void LANGUAGE plpgsql {by_index} AS $leasehold$
 DECLARE
     job record;
 BEGIN
@@ -448,23 +461,29 @@ BEGIN
         RETURN;
     END IF;
     PERFORM {schema}.settle(of_space);
-    FOR job IN WITH lapsed AS (
-        SELECT i.ctid AS place, i.claim, i.key, i.attempts, i.token FROM {schema}.item i
+    FOR job IN
+        SELECT i.ctid AS place, i.claim, i.key, i.attempts, i.token, {schema}.lost(i.holder) AS error FROM {schema}.item i
             WHERE i.claim IS NOT NULL AND i.space = of_space AND i.due <= clock_timestamp()
                 AND CASE WHEN i.attempts >= i.max_attempts THEN NOT {schema}.is_batched(i.claim) AND (
                     -- `settle` may have skipped its refund.
                     SELECT r.claim FROM {schema}.pending_refund r WHERE r.space = i.space AND r.token = i.token LIMIT 1
                 ) IS NULL END
-            FOR UPDATE SKIP LOCKED
-    ), noted AS (
-        INSERT INTO {schema}.lapsed_claim SELECT l.claim, of_space, l.key, l.attempts, l.token FROM lapsed l
-            ON CONFLICT (claim) DO NOTHING
-    )
-    UPDATE {schema}.item SET claim = NULL, due = 'infinity', last_error = {schema}.lost(holder)
-        WHERE ctid = ANY (ARRAY (SELECT l.place FROM lapsed l)) RETURNING key, attempts, last_error
+            ORDER BY i.claim
     LOOP
+        BEGIN
+            UPDATE {schema}.item i SET claim = NULL, due = 'infinity', last_error = job.error
+                WHERE i.ctid = (SELECT o.ctid FROM {schema}.item o WHERE o.ctid = job.place FOR UPDATE SKIP LOCKED);
+            IF NOT FOUND THEN
+                RAISE SQLSTATE 'LH000';
+            END IF;
+        EXCEPTION WHEN SQLSTATE 'LH000' THEN
+            -- The row is locked or has just changed, as by a renewal that has committed late.
+            CONTINUE;
+        END;
+        INSERT INTO {schema}.lapsed_claim VALUES (job.claim, of_space, job.key, job.attempts, job.token)
+            ON CONFLICT (claim) DO NOTHING;
         RAISE WARNING 'job % of queue % was buried after attempt %: %', quote_literal({schema}.readable(job.key)),
-            quote_literal({schema}.readable(of_space)), job.attempts, {schema}.readable(job.last_error)
+            quote_literal({schema}.readable(of_space)), job.attempts, {schema}.readable(job.error)
             USING ERRCODE = 'LH003';
     END LOOP;
 END
@@ -527,16 +546,21 @@ DECLARE
     later text;
 BEGIN
     PERFORM {schema}.durable();
-    -- The common case needs no subtransaction: the item is not locked, and has no follow-up.
-    SELECT i.ctid INTO item_place FROM {schema}.item i
-        WHERE i.key = ANY (ARRAY[of_key COLLATE "C"]) AND i.space = queue COLLATE "C"
-            AND (i.claim IS NULL OR i.due <= clock_timestamp())
-            AND NOT EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = queue COLLATE "C" AND f.key = of_key COLLATE "C")
-        ORDER BY i.key FOR UPDATE SKIP LOCKED;
-    IF FOUND THEN
+    -- The common case: the item is not locked, and has no follow-up.
+    BEGIN
+        SELECT i.ctid INTO item_place FROM {schema}.item i
+            WHERE i.key = ANY (ARRAY[of_key COLLATE "C"]) AND i.space = queue COLLATE "C"
+                AND (i.claim IS NULL OR i.due <= clock_timestamp())
+                AND NOT EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = queue COLLATE "C" AND f.key = of_key COLLATE "C")
+            ORDER BY i.key FOR UPDATE SKIP LOCKED;
+        IF NOT FOUND THEN
+            RAISE SQLSTATE 'LH000';
+        END IF;
         DELETE FROM {schema}.item i WHERE i.ctid = item_place RETURNING i.item INTO removed;
         RETURN {schema}.readable(removed);
-    END IF;
+    EXCEPTION WHEN SQLSTATE 'LH000' THEN
+        -- The rollback has unlocked an item that was claimed just now.
+    END;
     FOR attempt IN 1..1000 LOOP
         -- Go on while there is an item that no worker has, or only a follow-up.
         IF NOT coalesce(
@@ -613,27 +637,32 @@ BEGIN
         END;
     END IF;
     IF is_ready IS NOT TRUE THEN
-        -- An item that was lost in its last attempt is buried, even if `bury_lost` has not marked it yet.
-        SELECT i.ctid INTO place FROM {schema}.item i
-            WHERE i.key = ANY (ARRAY[of_key COLLATE "C"]) AND i.space = queue COLLATE "C" AND CASE
-                WHEN i.claim IS NOT NULL AND i.due <= clock_timestamp() AND i.attempts - i.max_attempts >= (
-                    SELECT count(*) FROM {schema}.pending_refund r WHERE r.space = i.space AND r.token = i.token
-                ) THEN NOT {schema}.is_batched(i.claim)
-            END ORDER BY i.key FOR UPDATE SKIP LOCKED;
-        IF FOUND THEN
-            INSERT INTO {schema}.lapsed_claim SELECT i.claim, i.space, i.key, i.attempts, i.token FROM {schema}.item i
-                WHERE i.ctid = place ON CONFLICT (claim) DO NOTHING;
-        ELSE
+        BEGIN
+            -- An item that was lost in its last attempt is buried, even if `bury_lost` has not marked it yet.
             SELECT i.ctid INTO place FROM {schema}.item i
-                WHERE i.key = ANY (ARRAY[of_key COLLATE "C"]) AND i.space = queue COLLATE "C" AND i.due = 'infinity'
-                ORDER BY i.key FOR NO KEY UPDATE;
-            IF NOT FOUND THEN
-                RETURN false;
+                WHERE i.key = ANY (ARRAY[of_key COLLATE "C"]) AND i.space = queue COLLATE "C" AND CASE
+                    WHEN i.claim IS NOT NULL AND i.due <= clock_timestamp() AND i.attempts - i.max_attempts >= (
+                        SELECT count(*) FROM {schema}.pending_refund r WHERE r.space = i.space AND r.token = i.token
+                    ) THEN NOT {schema}.is_batched(i.claim)
+                END ORDER BY i.key FOR UPDATE SKIP LOCKED;
+            IF FOUND THEN
+                INSERT INTO {schema}.lapsed_claim SELECT i.claim, i.space, i.key, i.attempts, i.token FROM {schema}.item i
+                    WHERE i.ctid = place ON CONFLICT (claim) DO NOTHING;
+            ELSE
+                SELECT i.ctid INTO place FROM {schema}.item i
+                    WHERE i.key = ANY (ARRAY[of_key COLLATE "C"]) AND i.space = queue COLLATE "C" AND i.due = 'infinity'
+                    ORDER BY i.key FOR NO KEY UPDATE;
+                IF NOT FOUND THEN
+                    RAISE SQLSTATE 'LH000';
+                END IF;
             END IF;
-        END IF;
-        UPDATE {schema}.item i SET due = clock_timestamp(), attempts = 0, claim = NULL,
-            last_error = CASE WHEN i.claim IS NULL THEN i.last_error ELSE {schema}.lost(i.holder) END
-            WHERE i.ctid = place;
+            UPDATE {schema}.item i SET due = clock_timestamp(), attempts = 0, claim = NULL,
+                last_error = CASE WHEN i.claim IS NULL THEN i.last_error ELSE {schema}.lost(i.holder) END
+                WHERE i.ctid = place;
+        EXCEPTION WHEN SQLSTATE 'LH000' THEN
+            -- The rollback has unlocked an item that was claimed or renewed just now.
+            RETURN false;
+        END;
     END IF;
     PERFORM {schema}.wake(queue);
     RETURN true;

@@ -35,6 +35,7 @@ mod proxy;
 mod psql;
 #[cfg(feature = "serde")]
 mod queue;
+mod races;
 mod reads;
 mod removals;
 mod reruns;
