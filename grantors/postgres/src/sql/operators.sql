@@ -50,12 +50,13 @@ BEGIN
     -- Waits for a renewal in progress, which `revoke` would answer with 'busy'. A call that would change nothing keeps no
     -- lock, as its transaction may stay open.
     BEGIN
-        SELECT l.* INTO live FROM {schema}.lease l
+        -- A mere lock of the subtransaction would need a multixact when `revoke` updates the row.
+        UPDATE {schema}.lease l SET grace = l.grace
             WHERE l.key = revoke_lease.key COLLATE "C" AND l.space = name_space COLLATE "C"
                 AND l.id IS NOT NULL AND l.expires > clock_timestamp()
                 AND (l.grace IS NULL OR revoke_lease.grace < l.grace OR clock_timestamp() + revoke_lease.grace < l.grace_ends
                     OR l.grace >= interval '0' AND l.expires > l.grace_ends + interval '10 s')
-            FOR NO KEY UPDATE;
+            RETURNING l.* INTO live;
         IF NOT FOUND THEN
             RAISE SQLSTATE 'LH000';
         END IF;

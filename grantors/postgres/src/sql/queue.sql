@@ -453,8 +453,10 @@ RETURNS boolean LANGUAGE sql IMMUTABLE AS
 -- Applies what follows from ended claims: promotes follow-ups, and buries items that were lost in their last attempt.
 -- A logical subscriber gets these changes from its publisher. A duplicate key would stop the replication.
 -- No worker hears of these burials, so each raises the warning LH003, which the client logs.
-CREATE OR REPLACE FUNCTION {schema}.bury_lost(of_space text) RETURNS void LANGUAGE plpgsql {by_index} AS $leasehold$
+-- The search is left to the planner: the best index depends on whether there are more claims or more items of this queue.
+CREATE OR REPLACE FUNCTION {schema}.bury_lost(of_space text) RETURNS void LANGUAGE plpgsql AS $leasehold$
 DECLARE
+    users_seqscan text := current_setting('enable_seqscan');
     job record;
 BEGIN
     IF {schema}.is_replicated('{schema}.item') THEN
@@ -468,8 +470,9 @@ BEGIN
                     -- `settle` may have skipped its refund.
                     SELECT r.claim FROM {schema}.pending_refund r WHERE r.space = i.space AND r.token = i.token LIMIT 1
                 ) IS NULL END
-            ORDER BY i.claim
     LOOP
+        -- A plan that was made for a small table would scan it for each `ctid`.
+        PERFORM set_config('enable_seqscan', 'off', true);
         BEGIN
             UPDATE {schema}.item i SET claim = NULL, due = 'infinity', last_error = job.error
                 WHERE i.ctid = (SELECT o.ctid FROM {schema}.item o WHERE o.ctid = job.place FOR UPDATE SKIP LOCKED);
@@ -486,6 +489,9 @@ BEGIN
             quote_literal({schema}.readable(of_space)), job.attempts, {schema}.readable(job.error)
             USING ERRCODE = 'LH003';
     END LOOP;
+    IF FOUND THEN
+        PERFORM set_config('enable_seqscan', users_seqscan, true);
+    END IF;
 END
 $leasehold$;
 

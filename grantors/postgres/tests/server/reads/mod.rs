@@ -217,6 +217,48 @@ async fn with_arguments_of_another_collation() {
 }
 
 #[tokio::test]
+async fn the_search_for_lost_jobs_skips_a_backlog_and_the_claims_of_other_queues() {
+    let [session] = open("reads_lost").await;
+    let backlog = "INSERT INTO item (key, space, item, priority, due, max_attempts)
+        SELECT n, 'backlog', '', 0, now(), 5 FROM generate_series(1, 10000) n";
+    for (rows, sql) in [
+        (backlog, "SELECT bury_lost('backlog')"),
+        ("SELECT fill('', 10000)", "SELECT bury_lost('empty')"),
+    ] {
+        session.run(&format!("{rows}; ANALYZE {TABLES}")).await;
+        let search = Call { caller: Caller::User, setup: "", sql, result: "" };
+        let Outcome { rows, pages, .. } = search.run(&session, ISOLATION_LEVELS[0]).await;
+        assert!(rows < MAX_ROWS && pages < MAX_PAGES, "{rows} rows, {pages} pages: {sql}");
+    }
+}
+
+#[tokio::test]
+async fn burials_do_not_scan_the_table_once_each() {
+    let [session] = open("reads_burials").await;
+    let burials = Call {
+        caller: Caller::User,
+        setup: "INSERT INTO item (key, space, item, priority, due, attempts, max_attempts, claim, token, holder)
+            SELECT n, 'lost', '', 0, now(), 1, 1, md5('lost' || n)::uuid, n, 'eve' FROM generate_series(1, 20) n",
+        sql: "SELECT count(*) || ' ' || current_setting('enable_seqscan') FROM buried('lost')",
+        result: "20 on",
+    };
+    // The session keeps the plans that it makes while the table has one page.
+    session.run("SET plan_cache_mode = force_generic_plan").await;
+    session.run("SELECT add(); ANALYZE item").await;
+    let bury = Call { sql: "SELECT bury_lost('lost')", ..burials };
+    bury.run(&session, ISOLATION_LEVELS[0]).await;
+    session.run("SELECT fill('', 3000)").await;
+
+    // The search may scan the table once.
+    let total: i64 = session.get("SELECT count(*) FROM item").await.parse().unwrap();
+    let Outcome { rows, .. } = bury.run(&session, ISOLATION_LEVELS[0]).await;
+    assert!(rows < total + MAX_ROWS, "{rows} rows of {total}");
+
+    // The caller's setting is as it was.
+    assert_eq!(burials.run(&session, ISOLATION_LEVELS[0]).await.result, burials.result);
+}
+
+#[tokio::test]
 async fn a_listing_does_not_start_the_jit_compiler() {
     let [session] = open("reads_jit").await;
     session.run(&format!("SELECT fill('', 3000); ANALYZE {TABLES}")).await;
