@@ -502,6 +502,9 @@ impl<K: Key> Acquire<K> {
                         (FirstTry::BehindReaders, Caller::Thread(spin)) => {
                             spin.pause_behind_readers(&|| convoy_key(&tenure))
                         }
+                        (FirstTry::BehindPermits, Caller::Thread(spin)) => {
+                            spin.pause_behind_permits(&|| convoy_key(&tenure))
+                        }
                         _ => false,
                     };
                     if !has_paused {
@@ -571,7 +574,9 @@ impl<K: Key> Acquire<K> {
             // SAFETY: the attempt has stored the lease.
             FirstTry::Granted => Dispatched::Ready(unsafe { self.hold_stored(true) }),
             // The attempt has admitted the request.
-            FirstTry::Rejected | FirstTry::BehindReaders => Dispatched::MustPoll,
+            FirstTry::Rejected | FirstTry::BehindReaders | FirstTry::BehindPermits => {
+                Dispatched::MustPoll
+            }
             FirstTry::Skipped => {
                 match tenure.holder.leases.start_sweeper().and_then(|()| tenure.admit()) {
                     Ok(()) => Dispatched::MustPoll,

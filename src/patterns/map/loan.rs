@@ -245,7 +245,7 @@ impl<'a, K: Borrow<Q>, V, Q: Eq + ?Sized> Place<'a, K, V, Q> {
         let _sleeper = spin.key().map(Sleeper::new);
         let attempt = self.wait(ticket, patience);
         if let Some(key) = spin.key() {
-            // In a convoy, other threads have queued behind this one.
+            // In a convoy, the stripe still has waiters. They may want other keys, but this is only a hint.
             let has_waiters = !self.stripe.lock().waiters.is_empty();
             record_turn(has_waiters.then_some(key), queued_at);
         }

@@ -25,6 +25,8 @@ pub(crate) enum FirstTry {
     Rejected,
     /// Like `Rejected`, for a key that readers hold.
     BehindReaders,
+    /// Like `Rejected`, for a key with several permits.
+    BehindPermits,
     /// The request needs the general path, for example because the sweeper is not running yet or the page is full.
     Skipped,
 }

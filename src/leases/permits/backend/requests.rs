@@ -185,6 +185,7 @@ fn request<K: Key>(own: &Tenure<K>) -> PermitRequest {
 fn behind(holder: Role) -> FirstTry {
     match holder {
         Role::Shared(_) => FirstTry::BehindReaders,
+        Role::Permit(1..) => FirstTry::BehindPermits,
         _ => FirstTry::Rejected,
     }
 }
