@@ -147,6 +147,7 @@ const OPERATIONS: &[(&str, Run)] = &[
     ("lease_if_free", |n| on_holder(n, |it, key| it.acquire(key).if_free().wait())),
     ("lease_timeout", |n| on_holder(n, |it, key| it.acquire(key).timeout(TERM).wait())),
     ("lease_async_timeout", |n| on_holder(n, |it, key| poll(pin!(it.acquire(key).timeout(TERM))))),
+    ("lease_all_wait", |n| on_holder(n, |it, key| it.acquire_all([key, !key]).wait())),
     ("map_update", map_update),
     ("map_transfer", map_transfer),
     ("permit_acquire_drop", permit_acquire_drop),

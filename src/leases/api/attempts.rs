@@ -89,40 +89,26 @@ pub(super) fn start_with<K: Key, Keys: SortedKeys<K>, Request, Rest>(
     ask: impl Fn(&K) -> ControlFlow<Result<Lease<K>, AcquireError>, Request>,
     rest: impl FnOnce(KeyOrder<K>, Vec<Lease<K>>, Option<Request>) -> Rest,
 ) -> ControlFlow<GrantedFor<K, Keys>, Rest> {
-    // Remote keys are requested in windows, and many keys need renewals on the way.
-    let count = keys.sorted().len();
-    if holder.leases.remote().is_some() || count >= CLOCK_EVERY {
-        return Continue(rest(keys.into_order(), Vec::with_capacity(count), None));
-    }
-
-    // Each lease goes straight to its place in the result.
-    let mut places = keys.places();
+    let mut leases = keys.room();
     let mut next = None;
-    for (key, position) in keys.sorted() {
-        match ask(key) {
-            Break(Ok(lease)) => places.as_mut()[*position] = Some(lease),
-            Break(Err(error)) => return Break(Err(error)),
-            Continue(request) => {
-                next = Some(request);
-                break;
+    // Remote keys are requested in windows, and many keys need renewals on the way.
+    if holder.leases.remote().is_none() && keys.sorted().len() < CLOCK_EVERY {
+        for (key, position) in keys.sorted() {
+            match ask(key) {
+                Break(Ok(lease)) => Keys::add(&mut leases, *position, lease),
+                Break(Err(error)) => return Break(Err(error)),
+                Continue(request) => {
+                    next = Some(request);
+                    break;
+                }
             }
         }
+        if next.is_none() && are_fresh(holder, Keys::items(&leases)) {
+            return Break(Ok(keys.finish(leases)));
+        }
     }
-    if next.is_none() && are_fresh(holder, places.as_mut().iter().flatten()) {
-        // Drop the keys first: if one panics, a value that is being returned would leak.
-        drop(keys);
-        return Break(Ok(Keys::filled(places)));
-    }
-    let leases = take_sorted(keys.sorted(), places.as_mut());
-    Continue(rest(keys.into_order(), leases, next))
-}
-
-/// Takes the leases so far out of their places, in the order of their keys.
-#[inline(never)]
-fn take_sorted<K: Key>(keys: &[(K, usize)], places: &mut [Option<Lease<K>>]) -> Vec<Lease<K>> {
-    let mut leases = Vec::with_capacity(keys.len());
-    leases.extend(keys.iter().map_while(|(_, position)| places[*position].take()));
-    leases
+    let (keys, leases) = keys.into_order(leases);
+    Continue(rest(keys, leases, next))
 }
 
 impl<K: Key> Plan<K> {
@@ -162,7 +148,7 @@ impl<K: Key> Plan<K> {
                     keys.restore(&mut all);
                     // Last, so that the terms start now.
                     if renew_in_time(&holder, &mut all) {
-                        // As in `start_with`.
+                        // As in `SortedKeys::finish`.
                         drop(keys);
                         return Ok(all);
                     }

@@ -10,19 +10,30 @@ const ONE_EACH: &str = "there is one lease for each distinct key";
 /// The keys of a request that is not sent yet, in a vector or an array. With an array, free keys need no allocation.
 pub(super) trait SortedKeys<K> {
     /// A container of the same kind, with an item for each key.
-    type Each<T>: AsMut<[T]> + TryFrom<Vec<T>>;
+    type Each<T>: TryFrom<Vec<T>>;
+
+    /// The items for the lowest keys, which are added in the order of those keys.
+    type Partial<T>;
 
     /// Returns the keys in ascending order, each with the position of its lease in the result.
     fn sorted(&self) -> &[(K, usize)];
 
-    /// Returns an empty place for each key.
-    fn places<T>(&self) -> Self::Each<Option<T>>;
+    /// Returns room for an item for each key.
+    fn room<T>(&self) -> Self::Partial<T>;
 
-    /// Takes the items out of places that are all filled.
-    fn filled<T>(places: Self::Each<Option<T>>) -> Self::Each<T>;
+    /// Adds the item for the next key, whose position that is.
+    fn add<T>(partial: &mut Self::Partial<T>, position: usize, item: T);
 
-    /// Moves the keys to the heap, for a request that has to wait.
-    fn into_order(self) -> KeyOrder<K>;
+    /// Returns the items so far, in any order.
+    fn items<'a, T: 'a>(partial: &'a Self::Partial<T>) -> impl Iterator<Item = &'a T>;
+
+    /// Takes an item for each key, and returns them in the caller's order.
+    ///
+    /// The keys are dropped first: if one panics, a value that is being returned would leak.
+    fn finish<T>(self, partial: Self::Partial<T>) -> Self::Each<T>;
+
+    /// Moves the keys and the items so far to the heap, both sorted, for a request that has to wait.
+    fn into_order<T>(self, partial: Self::Partial<T>) -> (KeyOrder<K>, Vec<T>);
 
     /// Converts the result of a request that has waited.
     fn from_vec<T>(items: Vec<T>) -> Self::Each<T> {
@@ -50,23 +61,38 @@ impl<K: Ord, const N: usize> KeyArray<K, N> {
 
 impl<K, const N: usize> SortedKeys<K> for KeyArray<K, N> {
     type Each<T> = [T; N];
+    /// Each item goes straight to its position.
+    type Partial<T> = [Option<T>; N];
 
     fn sorted(&self) -> &[(K, usize)] {
         &self.0
     }
 
-    fn places<T>(&self) -> [Option<T>; N] {
+    fn room<T>(&self) -> [Option<T>; N] {
         [const { None }; N]
     }
 
     #[inline]
-    fn filled<T>(mut places: [Option<T>; N]) -> [T; N] {
+    fn add<T>(places: &mut [Option<T>; N], position: usize, item: T) {
+        places[position] = Some(item);
+    }
+
+    fn items<'a, T: 'a>(places: &'a [Option<T>; N]) -> impl Iterator<Item = &'a T> {
+        places.iter().flatten()
+    }
+
+    #[inline]
+    fn finish<T>(self, mut places: [Option<T>; N]) -> [T; N] {
+        drop(self);
         // `map` is not inlined.
         array::from_fn(|at| places[at].take().expect(ONE_EACH))
     }
 
-    fn into_order(self) -> KeyOrder<K> {
-        KeyOrder(self.0.into())
+    #[inline(never)]
+    fn into_order<T>(self, mut places: [Option<T>; N]) -> (KeyOrder<K>, Vec<T>) {
+        let mut items = Vec::with_capacity(N);
+        items.extend(self.0.iter().map_while(|(_, position)| places[*position].take()));
+        (KeyOrder(self.0.into()), items)
     }
 }
 
@@ -75,23 +101,36 @@ pub(super) struct KeyOrder<K>(Vec<(K, usize)>);
 
 impl<K> SortedKeys<K> for KeyOrder<K> {
     type Each<T> = Vec<T>;
+    /// In the order of the keys. A vector of empty places would come from `calloc`, which is slower.
+    type Partial<T> = Vec<T>;
 
     fn sorted(&self) -> &[(K, usize)] {
         &self.0
     }
 
     #[inline]
-    fn places<T>(&self) -> Vec<Option<T>> {
-        self.0.iter().map(|_| None).collect()
+    fn room<T>(&self) -> Vec<T> {
+        Vec::with_capacity(self.len())
     }
 
     #[inline]
-    fn filled<T>(places: Vec<Option<T>>) -> Vec<T> {
-        places.into_iter().map(|place| place.expect(ONE_EACH)).collect()
+    fn add<T>(items: &mut Vec<T>, _: usize, item: T) {
+        items.push(item);
     }
 
-    fn into_order(self) -> Self {
-        self
+    fn items<'a, T: 'a>(items: &'a Vec<T>) -> impl Iterator<Item = &'a T> {
+        items.iter()
+    }
+
+    #[inline]
+    fn finish<T>(self, mut items: Vec<T>) -> Vec<T> {
+        self.restore(&mut items);
+        drop(self);
+        items
+    }
+
+    fn into_order<T>(self, items: Vec<T>) -> (Self, Vec<T>) {
+        (self, items)
     }
 }
 
@@ -125,6 +164,7 @@ impl<K> KeyOrder<K> {
     }
 
     /// Takes an item for each of the sorted keys, and puts them in the caller's order.
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn restore<T>(&self, items: &mut [T]) {
         // A copy, as another attempt may need them again.
         let positions = &mut *ShortList::from_iter(self.0.iter().map(|(_, position)| *position));
