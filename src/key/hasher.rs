@@ -53,7 +53,7 @@ impl BuildHasher for DefaultHashBuilder {
 #[derive(Clone)]
 pub struct DefaultHasher {
     inner: foldhash::fast::FoldHasher<'static>,
-    /// Whether `write` was called. For most keys the compiler knows that, so it costs nothing.
+    /// Whether `write` was called. The compiler knows that if it inlines the key's `Hash`.
     has_bytes: bool,
 }
 
