@@ -232,7 +232,9 @@ fn inv_15_idle_resources_go_after_one_to_two_retentions_and_held_ones_stay() {
             clock.advance(30 * SEC);
             assert_eq!(sweep_all(&table, 3).replaced, 1);
         }
-        assert_eq!(table.memory_bytes(), bytes, "freed pages are used again");
+        // The total includes the capacity of a hash map, which varies with its tombstones by a few entries of 20 bytes.
+        let change = table.memory_bytes().abs_diff(bytes);
+        assert!(change < 512, "freed pages are used again: {change} bytes");
     }
 }
 
