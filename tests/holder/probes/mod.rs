@@ -5,6 +5,7 @@ mod runtime;
 mod service;
 mod simulation;
 mod spawns;
+mod threads;
 mod unordered;
 
 use std::future::pending;
