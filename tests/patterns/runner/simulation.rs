@@ -160,7 +160,8 @@ fn run_once(queue: &Queue, log: &Arc<Mutex<Log>>, random: &mut Rng) -> Summary {
 
 fn simulate(seed: u64) {
     let mut random = Rng::with_seed(seed);
-    let queue = random.pick(&[Queue::new, Queue::with_timers, Queue::of_leases])().filled(JOBS);
+    let constructors = [Queue::new, Queue::with_timers, Queue::of_leases];
+    let queue = random.pick(&constructors)().filled(JOBS);
     let jobs = queue.jobs.clone().max_attempts(ATTEMPTS as u32);
     let acts =
         [Act::Succeed, Act::Slow, Act::Wait, Act::Fail, Act::Permanent, Act::Panic, Act::Hang];
