@@ -12,6 +12,7 @@ use super::runtime::Load;
 use super::service::Service;
 
 const NEIGHBOURS: usize = 1_000;
+const BUSY: Load = Load::Busy(TERM.checked_div(1_000).unwrap());
 /// The lower one is the task's.
 const KEYS: [u64; 2] = [u64::MAX - 1, u64::MAX];
 
@@ -42,7 +43,12 @@ fn a_blocking_request_takes_a_lease_from_a_blocked_executor_but_not_from_a_busy_
                 let holdings = service.leases.holdings();
                 holdings.iter().any(|it| it.key == KEYS[0] && !it.waiting.is_empty())
             });
-            service.run(Load::Busy(TERM / 1_000), TERM * 4);
+            // The thread tells the holder only after it has queued.
+            eventually("the task is probed", || {
+                service.run(BUSY, TERM / 8);
+                service.runtime.queues().tasks[NEIGHBOURS].probes > 0
+            });
+            service.run(BUSY, TERM * 4);
             assert_eq!(service.lost(), []);
             assert!(watch.check().is_ok());
             assert!(!waits.is_finished());
