@@ -2,7 +2,8 @@
 //!
 //! Threads take turns on keys of their own, while valgrind's `lackey` records every memory access. The model gives each
 //! thread an unbounded cache, and counts the lines that must come from another one. It fails if one line moves in more
-//! than [`LIMIT`] of the requests. Each thread has a different head start, so that their periodic work does not coincide.
+//! than [`LIMIT`] of the requests, other than that of the [clock's window](moves_clock_window).
+//! Each thread has a different head start, so that their periodic work does not coincide.
 
 mod kinds;
 mod model;
@@ -109,6 +110,14 @@ fn function_at(instruction: usize) -> Option<String> {
     Some(String::from_utf8_lossy(&output.stdout).lines().next()?.to_owned())
 }
 
+/// Returns whether an instruction moves the default clock's window, after which all threads fetch its line again.
+///
+/// That happens every 100 ms: once in millions of requests, but once in a few hundred at most under valgrind.
+/// If the function is inlined, this misses it, and the bench fails.
+fn moves_clock_window(instruction: usize) -> bool {
+    function_at(instruction).is_some_and(|name| name.ends_with("Window::read"))
+}
+
 fn main() -> io::Result<ExitCode> {
     let arguments = Vec::from_iter(env::args().skip(1).filter(|it| it != "--bench"));
     let find = |name: &String| {
@@ -127,7 +136,7 @@ fn main() -> io::Result<ExitCode> {
     let mut status = ExitCode::SUCCESS;
     for &(kind, _) in kinds {
         let model = measure(kind)?;
-        let (busiest, instructions) = model.busiest();
+        let (busiest, instructions) = model.busiest(moves_clock_window);
         print!("{kind:20} {:5.2} {busiest:6.3}", model.moves_per_request());
         if if kind == CONTROL { busiest < 1.0 } else { busiest > LIMIT } {
             let [writer, fetcher] = instructions.map(|it| function_at(it).unwrap_or_default());

@@ -80,8 +80,12 @@ impl Model {
     }
 
     /// Returns the share of requests that move the busiest line, and the instructions that wrote and fetched it last.
-    pub(crate) fn busiest(&self) -> (f64, [usize; 2]) {
-        let line = self.lines.values().max_by_key(|line| line.moves).expect("requests use memory");
+    /// It skips each line whose last writer `is_exempt`.
+    pub(crate) fn busiest(&self, is_exempt: impl Fn(usize) -> bool) -> (f64, [usize; 2]) {
+        let mut lines = Vec::from_iter(self.lines.values());
+        lines.sort_unstable_by_key(|line| line.moves);
+        let line = lines.iter().rfind(|line| !line.writer.is_some_and(&is_exempt));
+        let line = line.expect("requests use memory");
         (line.moves as f64 / self.requests as f64, [line.writer.unwrap_or(0), line.fetcher])
     }
 }
