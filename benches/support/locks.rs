@@ -241,7 +241,7 @@ impl Drop for Locked {
     #[inline(always)]
     fn drop(&mut self) {
         // SAFETY: `new` locked the mutex and forgot the guard. No benchmark moves a guard to another thread.
-        unsafe { self.0.force_unlock() }
+        unsafe { self.0.force_unlock(parking_lot::lock_api::GuardNoSend::new()) }
     }
 }
 

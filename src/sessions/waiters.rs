@@ -2,7 +2,7 @@
 //!
 //! A borrower usually makes the cell idle and wakes its waiters, which then compete with running threads. That keeps a hot
 //! key fast, but a thread that borrows again at once always wins. So a waiter that has waited for [`FAIR_AFTER`] is
-//! handed the cell instead, in FIFO order, without it becoming idle. This is the eventual fairness of `parking_lot`.
+//! handed the cell instead, in FIFO order, without it becoming idle. This is called eventual fairness.
 
 use core::mem;
 use core::ops::DerefMut;

@@ -107,19 +107,20 @@ impl Verifier {
             && issuers.all(|issuer| lacks(issuer, ID_CE_NAME_CONSTRAINTS))
             && lacks(cert, ID_CE_SUBJECT_ALT_NAME)
             && parse(cert).is_ok_and(|cert| {
-                let mut attributes = cert.subject.0.iter().flat_map(|it| it.0.iter());
-                let name = attributes.find(|it| it.oid == COMMON_NAME);
+                let name = cert.subject().iter().find(|it| it.oid == COMMON_NAME);
                 name.is_some_and(|it| it.value.value().eq_ignore_ascii_case(host.as_bytes()))
             })
     }
 }
 
 fn parse(cert: &CertificateDer<'_>) -> Result<TbsCertificate, CertificateError> {
-    Ok(Certificate::from_der(cert).map_err(|_| CertificateError::BadEncoding)?.tbs_certificate)
+    let cert = Certificate::from_der(cert).map_err(|_| CertificateError::BadEncoding)?;
+    Ok(cert.tbs_certificate().clone())
 }
 
 fn lacks(cert: &CertificateDer<'_>, extension: ObjectIdentifier) -> bool {
-    parse(cert).is_ok_and(|cert| cert.extensions.iter().flatten().all(|it| it.extn_id != extension))
+    parse(cert)
+        .is_ok_and(|cert| cert.extensions().into_iter().flatten().all(|it| it.extn_id != extension))
 }
 
 impl ServerCertVerifier for Verifier {
@@ -133,9 +134,10 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, Error> {
         let Some(chain) = &self.chain else { return Ok(ServerCertVerified::assertion()) };
         let pinned = self.own_roots.contains(cert).then(|| parse(cert)).transpose()?;
-        if let Some(TbsCertificate { validity, .. }) = pinned.filter(|it| it.issuer == it.subject) {
+        if let Some(pinned) = pinned.filter(|it| it.issuer() == it.subject()) {
             // A self-signed certificate that is its own root. webpki rejects it if it is marked as a CA, which is
             // OpenSSL's default.
+            let validity = pinned.validity();
             if now.as_secs() < validity.not_before.to_unix_duration().as_secs() {
                 return Err(CertificateError::NotValidYet.into());
             } else if now.as_secs() > validity.not_after.to_unix_duration().as_secs() {
@@ -176,7 +178,7 @@ impl ServerCertVerifier for Verifier {
             return crypto::verify_tls13_signature(message, cert, signature, &self.algorithms);
         }
         // webpki cannot parse X.509 version 1, but `sslmode=require` needs only the key.
-        let key = parse(cert)?.subject_public_key_info.to_der();
+        let key = parse(cert)?.subject_public_key_info().to_der();
         let key = key.map_err(|_| CertificateError::BadEncoding)?.into();
         crypto::verify_tls13_signature_with_raw_key(message, &key, signature, &self.algorithms)
     }
