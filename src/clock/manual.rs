@@ -7,7 +7,7 @@ use core::time::Duration;
 
 use super::{Clock, TickRate};
 use crate::sync::std_arc::Arc;
-use crate::sync::std_atomic::{AtomicU64, CasLoop, Ordering};
+use crate::sync::std_atomic::{AtomicU64, Ordering};
 
 /// A mock clock for tests, which moves only when told to. A tick is exactly 1 µs.
 ///
@@ -160,7 +160,7 @@ impl ManualClock {
 
     fn update(&self, change: impl Fn(u64) -> u64) {
         // Relaxed: as in `now`. Read and write are one step, so that no thread's advance is lost.
-        let _ = self.tick.cas_loop(Ordering::Relaxed, Ordering::Relaxed, |now| Some(change(now)));
+        let _ = self.tick.try_update(Ordering::Relaxed, Ordering::Relaxed, |now| Some(change(now)));
     }
 }
 

@@ -4,7 +4,7 @@
 //! is not blocked, and on most executors those tasks have run. One word decides between a turn and the sweeper, which closes
 //! a batch that makes no progress. Neither waits for the other.
 
-use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
+use crate::sync::atomic::{AtomicU64, Ordering};
 
 /// The most probes of one turn. The executor's other tasks wait for that many polls at most.
 const SLICE: usize = if cfg!(leasehold_loom) { 1 } else { 32 };
@@ -72,7 +72,7 @@ impl<T> Batch<T> {
             (word & CLOSED == 0).then(|| u64::from(thread) << THREAD_SHIFT | ((word & TURNS) + 1))
         };
         // Relaxed, both: a late answer only starts strikes, which any poll ends.
-        let former = self.progress.cas_loop(Ordering::Relaxed, Ordering::Relaxed, turn).ok()?;
+        let former = self.progress.try_update(Ordering::Relaxed, Ordering::Relaxed, turn).ok()?;
         self.entries.chunks(SLICE).nth(Progress::of(former).turns)
     }
 

@@ -5,7 +5,7 @@
 use core::task::Waker;
 
 use crate::sync::arc_links::{Chain, Linked, Stack};
-use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
+use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::waker_on_drop;
 use crate::sync::{panics, seq_cst};
@@ -97,7 +97,7 @@ impl<T: Listed> List<T> {
     fn run_round(self: &Arc<Self>, round: u64) {
         let next = |word| (word | NO_ROUND == round).then_some(round.wrapping_add(NO_ROUND + 1));
         // SeqCst: comes before the stack is taken. Relaxed on failure.
-        if self.next_round.cas_loop(Ordering::SeqCst, Ordering::Relaxed, next).is_err() {
+        if self.next_round.try_update(Ordering::SeqCst, Ordering::Relaxed, next).is_err() {
             return;
         }
         seq_cst();

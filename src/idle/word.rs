@@ -21,7 +21,7 @@
 //! | [strike](super::watchdog) | a visit of the sweeper that finds a woken task still unpolled |
 
 use super::activity::Activity;
-use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
+use crate::sync::atomic::{AtomicU64, Ordering};
 
 const PHASE: u64 = 0b111;
 /// The relay is on its list, or the thread that has set this is about to push it.
@@ -242,7 +242,7 @@ impl Word {
         let change = |bits| Some(change(State(bits)).0);
         // AcqRel: orders the event before the poll that it causes, and the task's waker before the wake-up. Relaxed on failure.
         let (Ok(former) | Err(former)) =
-            self.0.cas_loop(Ordering::AcqRel, Ordering::Relaxed, change);
+            self.0.try_update(Ordering::AcqRel, Ordering::Relaxed, change);
         State(former)
     }
 

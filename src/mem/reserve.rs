@@ -22,7 +22,7 @@ use core::ops::Range;
 use crate::mem::boxed::boxed_slice;
 use crate::mem::os::simulated::NameWords;
 use crate::mem::os::{Items, os_page};
-use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
+use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::once_box::OnceBox;
 
 /// The number of items in a word of the bitmap.
@@ -279,7 +279,7 @@ impl Bitmap {
             Some(changes << 32 | u64::from(first as u32).min(at as u64))
         };
         // Release: pairs with the load in `take`. Relaxed on failure: the value is only used for the next attempt.
-        let _ = self.first.cas_loop(Ordering::Release, Ordering::Relaxed, lowered);
+        let _ = self.first.try_update(Ordering::Release, Ordering::Relaxed, lowered);
     }
 
     /// Purges the OS pages of the dirty items in some groups.
@@ -306,7 +306,7 @@ impl Bitmap {
         for word in &self.groups[marked.clone()] {
             // Relaxed, both: shrinkers have put these items in, and come one after the other.
             let (Ok(found) | Err(found)) =
-                word.cas_loop(Ordering::Relaxed, Ordering::Relaxed, mark);
+                word.try_update(Ordering::Relaxed, Ordering::Relaxed, mark);
             before.push(Group::unpack(found));
         }
         let before = |at: usize| before[at - marked.start];

@@ -1,6 +1,7 @@
 //! What all clones of a `Sessions` share, and how their calls get at a value.
 
 use core::borrow::Borrow;
+use core::hint::cold_path;
 use core::time::Duration;
 
 use super::clock::SessionClock;
@@ -24,7 +25,6 @@ use crate::table::engine::find::{Known, Locate};
 use crate::table::engine::sessions::fast_path::Found;
 use crate::table::engine::sessions::{NotBound, Seen, SessionTable, Wanted};
 use crate::table::store::hash::Hash;
-use crate::table::store::slot;
 use crate::table::store::word::Cause;
 use crate::timers::Timebase;
 
@@ -180,7 +180,7 @@ impl<K: Key, V: Send + 'static> Shared<K, V> {
         if borrowed.has_value() && step(&found) {
             return Some((borrowed, found));
         }
-        slot::cold_path();
+        cold_path();
         drop(Loan::new(&self.outbox, borrowed));
         None
     }

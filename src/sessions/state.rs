@@ -23,7 +23,7 @@
 
 use crate::id::Token;
 use crate::mem::os::simulated::Words;
-use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
+use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::locals;
 use crate::table::store::word::{STAMP_BITS, token_parts};
 
@@ -146,7 +146,7 @@ impl CellState {
     pub(super) fn hand_over(&self, heir: Snapshot) -> bool {
         let pass = |word| Snapshot(word).is_borrowed().then_some(heir.0 | WAITED);
         // Relaxed, both: the lock of the waiters passes the value to the heir.
-        self.0.cas_loop(Ordering::Relaxed, Ordering::Relaxed, pass).is_ok()
+        self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, pass).is_ok()
     }
 
     #[inline(always)]
@@ -168,7 +168,7 @@ impl CellState {
     pub(super) fn mark_waited(&self) -> Option<Snapshot> {
         let mark = |word| Snapshot(word).is_borrowed().then_some(word | WAITED);
         // Relaxed, both: the lock of the waiters orders this with their wake-up.
-        self.0.cas_loop(Ordering::Relaxed, Ordering::Relaxed, mark).ok().map(Snapshot)
+        self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, mark).ok().map(Snapshot)
     }
 
     /// Stores the link to the next cell of a free list.

@@ -5,7 +5,7 @@ use core::mem::ManuallyDrop;
 use core::ops::Deref;
 use core::ptr;
 
-use crate::sync::atomic::{AtomicPtr, CasLoop, Ordering};
+use crate::sync::atomic::{AtomicPtr, Ordering};
 use crate::sync::stack_link;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::AtomicPtr as PlainPtr;
@@ -136,7 +136,7 @@ impl<T: Linked> Stack<T> {
             Some(value)
         };
         // SeqCst: comes before the caller checks that the stack will be emptied. Relaxed on failure.
-        let _ = self.0.cas_loop(Ordering::SeqCst, Ordering::Relaxed, link_to);
+        let _ = self.0.try_update(Ordering::SeqCst, Ordering::Relaxed, link_to);
     }
 
     /// Removes all values. This is sequentially consistent.

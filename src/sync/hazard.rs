@@ -23,7 +23,7 @@ pub(crate) mod sticky;
 
 use core::ptr::{self, NonNull};
 
-use crate::sync::atomic::{AtomicPtr, CasLoop, Ordering, fence};
+use crate::sync::atomic::{AtomicPtr, Ordering, fence};
 
 /// An address that one thread protects. Null means that the hazard pointer is free.
 #[derive(Default)]
@@ -110,7 +110,7 @@ impl SpareHazards {
             Some(spare)
         };
         // SeqCst: this is step 2 of the reader; it also releases the node. Relaxed on failure: the head is only linked.
-        let _ = self.head.cas_loop(Ordering::SeqCst, Ordering::Relaxed, link);
+        let _ = self.head.try_update(Ordering::SeqCst, Ordering::Relaxed, link);
         // SAFETY: nodes are freed with the list.
         unsafe { &(*spare).hazard }
     }

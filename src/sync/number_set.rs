@@ -1,7 +1,7 @@
 //! A lock-free allocator of small numbers, without an upper bound.
 #![allow(unreachable_pub, missing_debug_implementations, reason = "only models export it")]
 
-use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
+use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::once_box::OnceBox;
 
 /// The numbers per block. A model has few threads, and must still reach a second block.
@@ -38,7 +38,7 @@ impl NumberSet {
         let lowest_free = |taken: u64| taken.trailing_ones() as usize;
         let take = |taken| (lowest_free(taken) < BLOCK).then(|| taken | 1 << lowest_free(taken));
         // Acquire: pairs with the Release in `give_back`. Relaxed on failure: a full block is only skipped.
-        self.taken.cas_loop(Ordering::Acquire, Ordering::Relaxed, take).ok().map(lowest_free)
+        self.taken.try_update(Ordering::Acquire, Ordering::Relaxed, take).ok().map(lowest_free)
     }
 
     /// Frees a number that the calling thread has taken.

@@ -16,8 +16,6 @@ use std::sync::{Mutex, OnceLock};
 
 use loom::sync::atomic::{self, Ordering};
 
-use crate::sync::cas_loop::CasLoop;
-
 /// What is left out of an ordering.
 #[derive(Clone, Copy, PartialEq)]
 enum Part {
@@ -255,22 +253,18 @@ macro_rules! atomics {
                 self.0.compare_exchange_weak(seen, value, order, failure)
             }
 
-            exchanges! { $($exchange: $value,)* }
-        }
-
-        impl $(<$of>)? CasLoop for $name $(<$of>)? {
-            type Value = $value;
-
             #[track_caller]
-            fn cas_loop(
+            pub(crate) fn try_update(
                 &self,
                 order: Ordering,
                 failure: Ordering,
                 update: impl FnMut($value) -> Option<$value>,
             ) -> Result<$value, $value> {
                 let (order, failure) = for_exchange(order, failure);
-                self.0.fetch_update(order, failure, update)
+                self.0.try_update(order, failure, update)
             }
+
+            exchanges! { $($exchange: $value,)* }
         }
     )*};
 }
@@ -293,6 +287,6 @@ impl<T> AtomicPtr<T> {
     /// would let a load return an older one.
     pub(crate) fn latest(&mut self) -> *mut T {
         // Acquire: stands in for that `Arc`.
-        self.0.fetch_update(Ordering::Acquire, Ordering::Acquire, Some).expect("it never declines")
+        self.0.try_update(Ordering::Acquire, Ordering::Acquire, Some).expect("it never declines")
     }
 }

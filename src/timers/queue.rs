@@ -6,7 +6,7 @@ use core::task::Waker;
 
 use crate::collections::deadlines::{DeadlineKey, Deadlines};
 use crate::sync::Lock;
-use crate::sync::atomic::{AtomicU64, CasLoop, Ordering, fence};
+use crate::sync::atomic::{AtomicU64, Ordering, fence};
 use crate::sync::std_arc::Arc;
 use crate::sync::std_once::OnceLock;
 use crate::sync::wake::WakeOnDrop;
@@ -89,7 +89,7 @@ impl Timers {
         let lower = |word| Some(standing_tick(word).min(tick) | UNANNOUNCED);
         // SeqCst: as the store in `note_next`. Relaxed on failure.
         let (Ok(former) | Err(former)) =
-            self.standing.0.cas_loop(Ordering::SeqCst, Ordering::Relaxed, lower);
+            self.standing.0.try_update(Ordering::SeqCst, Ordering::Relaxed, lower);
         standing_tick(former).min(tick)
     }
 

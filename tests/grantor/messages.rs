@@ -32,8 +32,7 @@ struct Drops {
 impl Grantor<u64> for Drops {
     fn submit(&self, request: Request<u64>) {
         let fewer = |left: usize| left.checked_sub(1);
-        #[allow(deprecated, deprecated_in_future, reason = "`try_update` needs Rust 1.95")]
-        let dropped = self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fewer);
+        let dropped = self.left.try_update(Ordering::Relaxed, Ordering::Relaxed, fewer);
         if dropped.is_err() {
             self.connection.submit(request);
         }

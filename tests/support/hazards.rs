@@ -106,8 +106,7 @@ impl Allowance {
 
     pub fn gate(&self) -> impl Fn() -> io::Result<()> + use<> {
         let left = self.0.clone();
-        #[allow(deprecated, deprecated_in_future, reason = "`try_update` needs Rust 1.95")]
-        move || match left.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)) {
+        move || match left.try_update(SeqCst, SeqCst, |left| left.checked_sub(1)) {
             Ok(_) => Ok(()),
             Err(_) => Err(io::ErrorKind::WouldBlock.into()),
         }

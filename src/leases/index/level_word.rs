@@ -12,7 +12,7 @@
 //! it purges the memory of the inactive levels.
 
 use super::upkeep::Upkeep;
-use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
+use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::seq_cst;
 
 /// A snapshot of the word: `[dormant 8 | IS_PAUSED | HAS_RETURNED | top 8 | active 8]`.
@@ -119,7 +119,7 @@ impl LevelWord {
         let Self(word) = self;
         let next = |bits| Some(transition(Levels(bits)).0);
         // SeqCst: publishes the new level, the marks or the end of a purge, and pairs with `get`. Relaxed on failure.
-        let _ = word.cas_loop(Ordering::SeqCst, Ordering::Relaxed, next);
+        let _ = word.try_update(Ordering::SeqCst, Ordering::Relaxed, next);
         seq_cst();
     }
 }

@@ -5,7 +5,7 @@ use super::key_hash::KeyHash;
 use crate::clock::token_base::TokenBase;
 use crate::id::Token;
 use crate::mem::os::simulated::Words;
-use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
+use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::{IS_MODEL, seq_cst};
 
 /// The words of a line beside its summary. Tests fill a line with two keys.
@@ -210,7 +210,7 @@ impl Line {
         let class = u64::from(Classes::of_tag(hash.tag()).0) << Summary::COUNTED_SHIFT;
         let raise = |summary: u64| (summary | class).checked_add(Summary::ONE);
         // SeqCst: comes before the request reads the active level and the cells. Relaxed on failure.
-        let raised = self.summary.cas_loop(Ordering::SeqCst, Ordering::Relaxed, raise);
+        let raised = self.summary.try_update(Ordering::SeqCst, Ordering::Relaxed, raise);
         assert!(raised.is_ok(), "a line has fewer than 2^32 requests");
         seq_cst();
     }
@@ -222,7 +222,7 @@ impl Line {
             Some(if is_last { summary & Summary::MARKS } else { summary - Summary::ONE })
         };
         // Release: the next lease in a cell sees the work and the token of this one. Relaxed on failure.
-        let _ = self.summary.cas_loop(Ordering::Release, Ordering::Relaxed, lower);
+        let _ = self.summary.try_update(Ordering::Release, Ordering::Relaxed, lower);
     }
 
     /// Draws a token that is larger than all earlier ones of this line.

@@ -6,7 +6,7 @@
 
 use super::cell::Cell;
 use crate::id::Token;
-use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
+use crate::sync::atomic::{AtomicU64, Ordering};
 
 const READS: u64 = 1;
 const RELEASED: u64 = 2;
@@ -48,7 +48,7 @@ impl IndexedLock {
         };
         // Relaxed: no bit is ever cleared, so the CAS replaces the very store that was loaded. Acquire on failure and for
         // that load: pairs with `mark`. After a release or a downgrade, the caller may be granted the key at once.
-        let state = self.state.cas_loop(Ordering::Relaxed, Ordering::Acquire, adopt).ok()?;
+        let state = self.state.try_update(Ordering::Relaxed, Ordering::Acquire, adopt).ok()?;
         Some(state & READS != 0)
     }
 

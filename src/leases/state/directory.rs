@@ -17,7 +17,7 @@ use core::ptr::{self, NonNull};
 use crate::id::HolderId;
 use crate::mem::boxed::boxed_slice;
 use crate::mem::zeroed::zeroed;
-use crate::sync::atomic::{AtomicPtr, AtomicU64, CasLoop, Ordering};
+use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use crate::sync::hazard::domain::{Domain, Protection};
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_atomic::AtomicU64 as Hint;
@@ -192,7 +192,7 @@ impl Block {
             let word = (cursor + step) % self.lent.len();
             // Acquire: pairs with `RosterDirectory::remove`. Relaxed on failure: the search goes on.
             let claimed =
-                self.lent[word].cas_loop(Ordering::Acquire, Ordering::Relaxed, set_lowest_free);
+                self.lent[word].try_update(Ordering::Acquire, Ordering::Relaxed, set_lowest_free);
             if let Ok(former) = claimed {
                 // Relaxed: it only guides later searches.
                 self.load.fetch_add(1, Ordering::Relaxed);

@@ -3,7 +3,7 @@
 use core::ptr;
 
 use super::Protected;
-use crate::sync::atomic::{AtomicPtr, CasLoop, Ordering};
+use crate::sync::atomic::{AtomicPtr, Ordering};
 use crate::sync::stack_link;
 
 /// The owner of unlinked memory. Dropping it frees the memory, and runs no code of the user's.
@@ -44,7 +44,7 @@ impl RetiredList {
             Some(node)
         };
         // Release: pairs with `reclaim`. Relaxed on failure: the head is only linked.
-        let _ = self.head.cas_loop(Ordering::Release, Ordering::Relaxed, link);
+        let _ = self.head.try_update(Ordering::Release, Ordering::Relaxed, link);
     }
 
     /// Frees all that a scan finds unprotected. The rest, at most one for each hazard pointer, waits for the next call.

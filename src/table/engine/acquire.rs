@@ -17,6 +17,7 @@
 
 use core::borrow::Borrow;
 use core::hash::BuildHasher;
+use core::hint::cold_path;
 use core::time::Duration;
 
 use crate::clock::Clock;
@@ -34,7 +35,7 @@ use crate::table::engine::state::Engine;
 use crate::table::store::handle::Handle;
 use crate::table::store::hash::Hash;
 use crate::table::store::page::Page;
-use crate::table::store::slot::{Slot, cold_path};
+use crate::table::store::slot::Slot;
 use crate::table::store::slot_ref::{CachedSlot, SlotRef};
 use crate::table::store::word::Word;
 use crate::table::waiting::waiters::Request;

@@ -5,6 +5,7 @@
 
 use core::borrow::Borrow;
 use core::hash::BuildHasher;
+use core::hint::cold_path;
 
 use crate::clock::Clock;
 use crate::counters::stripes::Peek;
@@ -16,7 +17,7 @@ use crate::table::engine::renew::{RenewAttempt, Renewal, RenewalKind};
 use crate::table::engine::state::Engine;
 use crate::table::events::ended::EndCause;
 use crate::table::store::hash::Hash;
-use crate::table::store::slot::{Slot, cold_path};
+use crate::table::store::slot::Slot;
 use crate::table::store::slot_ref::SlotRef;
 use crate::table::store::word::{identity_incarnation, token_bits, token_parts};
 

@@ -18,7 +18,7 @@ use core::cell::Cell;
 use core::time::Duration;
 use std::time::Instant;
 
-use crate::sync::std_atomic::{AtomicU32, AtomicUsize, CasLoop, Ordering};
+use crate::sync::std_atomic::{AtomicU32, AtomicUsize, Ordering};
 use crate::sync::thread;
 
 /// Models have no time, and WebAssembly may have no clock.
@@ -166,7 +166,7 @@ impl Backpressure {
     fn refill(&self, events: u32) {
         let add = |left: u32| (left < ALLOWANCE_MAX).then(|| ALLOWANCE_MAX.min(left + events / 2));
         // Relaxed, both: a hint.
-        _ = self.allowance.cas_loop(Ordering::Relaxed, Ordering::Relaxed, add);
+        _ = self.allowance.try_update(Ordering::Relaxed, Ordering::Relaxed, add);
         // Relaxed: a hint.
         if self.credits.load(Ordering::Relaxed) < CREDITS {
             // Relaxed, all: a stale value changes only how often a thread yields.
@@ -180,7 +180,7 @@ impl Backpressure {
 fn try_spend(budget: &AtomicU32, amount: u32) -> bool {
     let spend = |left: u32| left.checked_sub(amount);
     // Relaxed, both: a hint.
-    budget.cas_loop(Ordering::Relaxed, Ordering::Relaxed, spend).is_ok()
+    budget.try_update(Ordering::Relaxed, Ordering::Relaxed, spend).is_ok()
 }
 
 /// Counts the events that a consumer has taken, and restores the credits for them.

@@ -1,6 +1,6 @@
 //! The number of resources that a table knows, and its bound, `max_capacity`. A table without a bound does not count.
 
-use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
+use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_atomic;
 
 pub(crate) struct Capacity {
@@ -34,7 +34,7 @@ impl Capacity {
             // Relaxed, both: only the sum counts. It never exceeds the bound, not even for a moment, as another thread
             // could then find the table full when it is not.
             let more = |known: u64| (known < self.max).then_some(known + 1);
-            self.known.cas_loop(Ordering::Relaxed, Ordering::Relaxed, more).ok()?;
+            self.known.try_update(Ordering::Relaxed, Ordering::Relaxed, more).ok()?;
         }
         Some(Reservation { capacity: self, slots: 1 })
     }

@@ -4,7 +4,7 @@
 //! the two has a lower bound here. A tick enters the second before it leaves the first, and a reader loads them in the
 //! opposite order, so it misses none.
 
-use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
+use crate::sync::atomic::{AtomicU64, Ordering};
 
 /// Both fields are ticks of the clock.
 pub(crate) struct Horizon {
@@ -22,7 +22,7 @@ impl Horizon {
     pub(super) fn lower(&self, tick: u64) {
         let lower = |listed: u64| Some(listed.min(tick));
         // Release: the sweep that clears this tick finds the page. Relaxed on failure: it only retries.
-        _ = self.listed.cas_loop(Ordering::Release, Ordering::Relaxed, lower);
+        _ = self.listed.try_update(Ordering::Release, Ordering::Relaxed, lower);
     }
 
     /// Moves the bound of the stack to the schedule. The sweeping thread takes the stack after this.
@@ -33,7 +33,7 @@ impl Horizon {
             Some(u64::MAX)
         };
         // AcqRel: Acquire pairs with `lower`, and Release with `is_after`. Relaxed on failure: it only retries.
-        _ = self.listed.cas_loop(Ordering::AcqRel, Ordering::Relaxed, take);
+        _ = self.listed.try_update(Ordering::AcqRel, Ordering::Relaxed, take);
     }
 
     /// Records when the schedule is next due. A sweep raises that only after it has published its expiries.

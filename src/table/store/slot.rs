@@ -8,11 +8,12 @@
 //! is still the same ([`Slot::is_still`]). Only then does what it read count (invariant P4).
 
 use core::borrow::Borrow;
+use core::hint::cold_path;
 
 use crate::id::{HolderId, Token};
 use crate::key::KeyCell;
 use crate::mem::os::simulated::Words;
-use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
+use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::table::store::cloning::cloning;
 use crate::table::store::word::{self, Cause, State, Word};
 
@@ -207,7 +208,7 @@ impl<K> Slot<K> {
         let replace =
             |seen| replaceable.contains(&seen).then(|| word::holder_bits(stamp, new.get()));
         // Relaxed, both: the CAS of the word releases it.
-        let _ = self.holder.cas_loop(Ordering::Relaxed, Ordering::Relaxed, replace);
+        let _ = self.holder.try_update(Ordering::Relaxed, Ordering::Relaxed, replace);
     }
 
     /// Returns the `holder` field of a copy whose lease of `stamp` has no recorded holder yet.
@@ -443,9 +444,3 @@ pub(crate) fn token(identity: u64, stamp: u64) -> Token {
     let bits = word::token_bits(word::identity_incarnation(identity), stamp);
     Token::new(bits).expect("incarnations start at 1")
 }
-
-/// Makes the branch that calls it the unlikely one, as `core::hint::cold_path` does from Rust 1.95 on. A call that is
-/// inlined is no hint.
-#[cold]
-#[inline(never)]
-pub(crate) fn cold_path() {}

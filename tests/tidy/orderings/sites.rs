@@ -18,7 +18,7 @@ const OPERATIONS: [&str; 13] = [
     "fetch_and",
     "fetch_or",
     "fetch_max",
-    "cas_loop",
+    "try_update",
     "fence",
     "compiler_fence",
 ];
@@ -342,13 +342,16 @@ fn operations_are_found() {
     let text = "impl<F: Fn() -> u8> Drop for a::B<F> {\n    fn c(&self) -> [u8; 2] {\n        // SAFETY: it is. Acquire: \
                 pairs\n        // with `d`.\n        self.word[f(1)]\n            .load(Ordering::Acquire);\n    }\n}\n\
                 #[cfg(any(leasehold_loom, leasehold_shuttle))]\nfn e() {\n    x.load(Ordering::SeqCst);\n}\n\
-                fn f() {\n    // AcqRel, Relaxed: why.\n    g(x.0.cas_loop(Ordering::AcqRel, Ordering::Relaxed, h));\n    \
+                fn f() {\n    // AcqRel, Relaxed: why.\n    g(x.0.try_update(Ordering::AcqRel, Ordering::Relaxed, h));\n    \
                 // Release: i.\n    fence(Ordering::Release);\n    let order = Ordering::Relaxed;\n}\n";
     let hidden = Source::of("src/a/b.rs", "fn f() { x.load(Ordering::SeqCst) }");
     let module = Source::of("src/a/mod.rs", "#[cfg(leasehold_loom)]\npub(crate) mod b;\n");
     let found = find(&[Source::of("src/a/c.rs", text), hidden, module]);
     let all: Vec<_> = found.sites.iter().map(|site| (site.name.as_str(), site.place)).collect();
-    assert_eq!(all, [("B::c word.load", (6, 14)), ("f cas_loop", (15, 11)), ("f fence", (17, 5))]);
+    assert_eq!(
+        all,
+        [("B::c word.load", (6, 14)), ("f try_update", (15, 11)), ("f fence", (17, 5))]
+    );
     assert_eq!(found.sites[0].reason, "Acquire: pairs with `d`.");
     assert_eq!(found.sites[1].orderings, ["AcqRel", "Relaxed"]);
     assert_eq!(found.sites[1].parts(), ["release", "acquire", "both"]);

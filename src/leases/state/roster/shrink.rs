@@ -23,7 +23,7 @@ use core::ptr;
 use super::{CLAIMED, FREE, Pooled, RUN, Roster, RosterSlot, Segment, Segments, loose_index};
 use crate::mem::os::simulated::Words;
 use crate::mem::os::{IS_SIMULATED, IS_SUPPORTED, Items, os_page};
-use crate::sync::atomic::{CasLoop, Ordering};
+use crate::sync::atomic::Ordering;
 use crate::threads::fork::NoFork;
 use crate::threads::sole::Sole;
 
@@ -143,7 +143,7 @@ impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident>> Roster<T> {
         loop {
             let _no_fork = NoFork::begin();
             // Relaxed, both: as in `grow`, any read-modify-write gives each caller its own indices.
-            let claimed = self.len.cas_loop(Ordering::Relaxed, Ordering::Relaxed, claim_run);
+            let claimed = self.len.try_update(Ordering::Relaxed, Ordering::Relaxed, claim_run);
             let Ok(first) = claimed else { return };
             // These slots are private and do not count as in use, so nothing is written to them.
             for index in first..end_of_run(first) {

@@ -39,7 +39,7 @@ use crate::leases::common::error::Cause;
 use crate::leases::common::flags::Flags;
 use crate::leases::common::role::Role;
 use crate::leases::index::key_hash::Counted;
-use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
+use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::seq_cst;
 
 /// The bits of the phase: [`HELD`], [`ASKING`], or the cause of the end.
@@ -395,7 +395,7 @@ impl Word {
         let enqueue =
             |bits| (bits & (PHASE | AWAITED_BY_READERS) == ASKING).then_some(bits | QUEUED);
         // Release: publishes the place. Relaxed on failure: the caller reads the state again.
-        self.0.cas_loop(Ordering::Release, Ordering::Relaxed, enqueue).ok().map(State)
+        self.0.try_update(Ordering::Release, Ordering::Relaxed, enqueue).ok().map(State)
     }
 
     /// Gives the place back to the request's future. Fails if the lease cell has none.
@@ -403,7 +403,7 @@ impl Word {
     pub(super) fn dequeue(&self) -> Result<(), State> {
         let dequeue = |bits| (bits & QUEUED != 0).then_some(bits & !QUEUED);
         // Relaxed: the future wrote the place itself. Acquire on failure: as in `load`.
-        match self.0.cas_loop(Ordering::Relaxed, Ordering::Acquire, dequeue) {
+        match self.0.try_update(Ordering::Relaxed, Ordering::Acquire, dequeue) {
             Ok(_) => Ok(()),
             Err(bits) => Err(State(bits)),
         }
@@ -427,7 +427,7 @@ impl Word {
             }
         };
         // AcqRel, Acquire: pairs with `enqueue`; and as in `load`.
-        match self.0.cas_loop(Ordering::AcqRel, Ordering::Acquire, close) {
+        match self.0.try_update(Ordering::AcqRel, Ordering::Acquire, close) {
             Ok(bits) if State(bits).is_queued() => Closed::Dismissed,
             Ok(_) => Closed::Awaited,
             Err(_) => Closed::Already,
@@ -449,7 +449,7 @@ impl Word {
     pub(super) fn hold(&self) -> bool {
         let hold = |bits| State(bits).is_asking().then_some(State(bits).granted().0);
         // AcqRel, Acquire: a thread that finds it held finds the lease; and as in `load`.
-        self.0.cas_loop(Ordering::AcqRel, Ordering::Acquire, hold).is_ok()
+        self.0.try_update(Ordering::AcqRel, Ordering::Acquire, hold).is_ok()
     }
 
     /// Like [`hold`](Self::hold), for the indexed lease of an heir.
@@ -458,7 +458,7 @@ impl Word {
         let inherit =
             |bits| State(bits).is_asking().then_some(State(bits).granted().0 | INDEXED | INHERITED);
         // SeqCst: publishes the lease, and comes before the request for a scan. Acquire on failure: as in `load`.
-        let is_held = self.0.cas_loop(Ordering::SeqCst, Ordering::Acquire, inherit).is_ok();
+        let is_held = self.0.try_update(Ordering::SeqCst, Ordering::Acquire, inherit).is_ok();
         seq_cst();
         is_held
     }
@@ -468,7 +468,7 @@ impl Word {
     pub(crate) fn withdraw(&self) -> bool {
         let withdraw = |bits| State(bits).cause().is_none().then_some(bits | PROVISIONAL);
         // Relaxed, both: the flag only filters reports.
-        self.0.cas_loop(Ordering::Relaxed, Ordering::Relaxed, withdraw).is_ok()
+        self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, withdraw).is_ok()
     }
 
     /// Makes reports include a provisional lease.
@@ -603,7 +603,7 @@ impl Word {
             may_end.then_some(state.ended(cause).dismissed().0 | sending)
         };
         // AcqRel, Acquire: as in `load`.
-        match self.0.cas_loop(Ordering::AcqRel, Ordering::Acquire, end) {
+        match self.0.try_update(Ordering::AcqRel, Ordering::Acquire, end) {
             Ok(bits) => Ok((State(bits), must_send)),
             Err(bits) => Err(State(bits)),
         }

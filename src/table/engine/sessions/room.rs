@@ -5,7 +5,7 @@
 //! inserter reports `Full` only if the word was [settled](Occupancy::is_settled), and the same before and after it found
 //! its key free.
 
-use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
+use crate::sync::atomic::{AtomicU64, Ordering};
 
 // The word is `[version 16 | changing 16 | taken 32]`.
 const TAKEN: u64 = 1;
@@ -51,7 +51,7 @@ impl Room {
             let take =
                 |word: u64| ((word as u32) < max).then(|| word.wrapping_add(CHANGING + TAKEN));
             // Relaxed, both: the CAS in the slot releases it.
-            self.word.cas_loop(Ordering::Relaxed, Ordering::Relaxed, take).ok()?;
+            self.word.try_update(Ordering::Relaxed, Ordering::Relaxed, take).ok()?;
         }
         Some(Change { room: self, undo: TAKEN })
     }

@@ -7,7 +7,7 @@
 use core::ptr::{self, NonNull};
 
 use crate::counters::stripes::Stripes;
-use crate::sync::atomic::{AtomicPtr, CasLoop, Ordering};
+use crate::sync::atomic::{AtomicPtr, Ordering};
 use crate::sync::hazard::sticky::Idle;
 use crate::sync::stack_link;
 
@@ -85,7 +85,7 @@ impl PageList {
         };
         // Release: hands over the nodes, and what the caller did on their pages. Relaxed on failure: the head is only
         // linked.
-        let _ = self.head.cas_loop(Ordering::Release, Ordering::Relaxed, link);
+        let _ = self.head.try_update(Ordering::Release, Ordering::Relaxed, link);
     }
 }
 

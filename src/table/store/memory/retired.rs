@@ -6,7 +6,7 @@
 use core::ptr::NonNull;
 
 use crate::counters::stripes::Stripes;
-use crate::sync::atomic::{AtomicU64, CasLoop, Ordering};
+use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::hazard::sticky::Idle;
 use crate::sync::std_atomic;
 use crate::table::store::memory::page_list::PageList;
@@ -59,7 +59,7 @@ impl RetiredPages {
         };
         let claim = |scanned: u64| (count >= scanned + batch as u64).then_some(count);
         // Relaxed, both: this only keeps threads from scanning for the same batch.
-        if self.scanned.cas_loop(Ordering::Relaxed, Ordering::Relaxed, claim).is_err() {
+        if self.scanned.try_update(Ordering::Relaxed, Ordering::Relaxed, claim).is_err() {
             return;
         }
         // 2. Scan for the pages that were retired by then.
