@@ -54,7 +54,7 @@ impl TokenBase {
         let number = self.0 + count % (1 << 63);
         // SAFETY: the base is at least 1, and the sum does not overflow.
         let token = unsafe { Token::new(number).unwrap_unchecked() };
-        if IS_REPLAYABLE || count % BLOCK != 0 { token } else { self.cover_block(token) }
+        if IS_REPLAYABLE || !count.is_multiple_of(BLOCK) { token } else { self.cover_block(token) }
     }
 
     /// Lifts the ceiling above the block that a token begins. Returns the token, so that the caller need not keep it

@@ -181,7 +181,7 @@ impl<T> Slots<T> {
     /// Returns the allocated position that follows another.
     #[inline]
     fn position_after(&self, at: usize) -> Option<usize> {
-        if (at + 1) % CHUNK != 0 {
+        if !(at + 1).is_multiple_of(CHUNK) {
             return Some(at + 1);
         }
         let next = match self.chunks.get(chunk_of(at)) {

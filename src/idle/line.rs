@@ -219,10 +219,11 @@ impl Line {
                 // Without a task that could answer, silence says nothing about the executor.
                 None => self.is_expecting = self.queued_scouts() + self.members.len() > 0,
             }
-        } else if !self.is_expecting && (self.has_due_member() || self.is_quiet_for_too_long()) {
-            if let Some(scout) = self.mark_first() {
-                self.send(scout);
-            }
+        } else if !self.is_expecting
+            && (self.has_due_member() || self.is_quiet_for_too_long())
+            && let Some(scout) = self.mark_first()
+        {
+            self.send(scout);
         }
         self.members.shrink();
         self.active.shrink();

@@ -117,7 +117,7 @@ impl<K> Published<K> {
             values.prefetch(ahead.value);
         }
         consumers.taken = consumers.taken.wrapping_add(1);
-        if consumers.taken % FREED_PER_LIST == 0 {
+        if consumers.taken.is_multiple_of(FREED_PER_LIST) {
             values.switch_free_list();
         }
         if consumers.letters.len() == 1 {

@@ -43,7 +43,7 @@ impl Turn {
     #[inline]
     pub(crate) fn is_over(&self) -> bool {
         let check = self.checks.get() + 1;
-        if check.is_power_of_two() || check % 64 == 0 {
+        if check.is_power_of_two() || check.is_multiple_of(64) {
             let now = Instant::now();
             if now >= *self.end.get_or_init(|| now + TURN) {
                 self.has_run_out.set(true);

@@ -57,11 +57,11 @@ impl Stripes {
         let mut selected = [None; STRIPES];
         let mut count = 0;
         for stripe in stripes {
-            if let Some(stripe) = stripe.get() {
-                if stripe.state.lock().fires_by(now) {
-                    selected[count] = Some(stripe);
-                    count += 1;
-                }
+            if let Some(stripe) = stripe.get()
+                && stripe.state.lock().fires_by(now)
+            {
+                selected[count] = Some(stripe);
+                count += 1;
             }
         }
         // 2. Share the steps among them, so that the backlog of one starves no other.

@@ -83,7 +83,7 @@ fn a_locked_map_counts_and_shrinks_the_storage_of_its_values() {
     assert!(map.memory_bytes() > 64 * VALUES as usize);
 
     // Too many values stay for the tables to shrink by themselves.
-    let stays = |key: &u64| key % 5 == 0;
+    let stays = |key: &u64| key.is_multiple_of(5);
     (0..VALUES).filter(|key| !stays(key)).for_each(|key| *map.lock(key).wait() = None);
     map.shrink_to_fit();
 

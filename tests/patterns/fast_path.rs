@@ -326,7 +326,7 @@ impl Pattern for Claims<u64, u64> {
         let mut claim = control.ok(worker.next().timeout(control.plan.timeout).await)?;
         control.note(format_args!("has attempt {} of job {}", claim.attempt(), claim.item()));
         control.work(&mut claim).await;
-        control.ok(if control.number % 3 == 0 {
+        control.ok(if control.number.is_multiple_of(3) {
             claim.retry_in(TERM / 8, "busy")
         } else {
             claim.finish()

@@ -455,7 +455,7 @@ fn stall_once(kind: Kind, seed: u64, nth: usize) -> bool {
         owners: RefCell::default(),
     });
     let mut before = vec![subject.run(Call { ttl: 4, ..subject.draw(TryInsert) })];
-    if seed % 2 == 0 {
+    if seed.is_multiple_of(2) {
         before.extend(subject.run_some(&[TryInsert, Renew, Remove, Sweep]));
     }
     let meanwhile = Rc::new(RefCell::new(Vec::new()));
@@ -465,9 +465,9 @@ fn stall_once(kind: Kind, seed: u64, nth: usize) -> bool {
         move || {
             let others: &[Kind] = match kind {
                 Close => &[Receive],
-                Receive if seed % 3 == 0 => &[Receive, Close],
+                Receive if seed.is_multiple_of(3) => &[Receive, Close],
                 // The calls that set or reveal a deadline.
-                _ if seed % 3 == 0 => &[Renew, Renew, Len, IsEmpty, Listed, Remaining],
+                _ if seed.is_multiple_of(3) => &[Renew, Renew, Len, IsEmpty, Listed, Remaining],
                 _ => &CALLS,
             };
             *meanwhile.borrow_mut() = subject.run_some(others);

@@ -209,10 +209,10 @@ impl Model {
         self.now += ticks;
         self.expire();
         for key in 0..KEYS {
-            if let Some(lease) = self.resources[key].lease {
-                if self.leases[lease].limit + MARGIN < self.now {
-                    self.vacate(lease);
-                }
+            if let Some(lease) = self.resources[key].lease
+                && self.leases[lease].limit + MARGIN < self.now
+            {
+                self.vacate(lease);
             }
         }
     }

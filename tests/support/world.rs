@@ -62,7 +62,7 @@ impl World {
 
     /// Returns leases with the fast path for a simulation. Every other seed has distant deadlines.
     pub fn for_seed(seed: u64) -> Self {
-        Self::of(if seed % 2 == 0 { Tier::Fast } else { Tier::Distant })
+        Self::of(if seed.is_multiple_of(2) { Tier::Fast } else { Tier::Distant })
     }
 
     pub fn acquire(&self, name: &str, key: u64) -> Lease<u64> {

@@ -13,7 +13,7 @@ const ROUNDS: u64 = 100;
 async fn work(leases: Leases<u64>, inside: Arc<AtomicU64>, total: Arc<AtomicU64>, n: u64) {
     let me = leases.holder("ann", HOUR);
     for round in 0..ROUNDS {
-        if (round + n) % 3 == 0 {
+        if (round + n).is_multiple_of(3) {
             let leases = me.acquire_all([2, 1, 3]).await.unwrap();
             assert_eq!(leases.len(), 3);
             visit(&inside, &total).await;

@@ -66,7 +66,8 @@ impl Worker<'_> {
             let term = Duration::from_micros(1000 + self.random.u64(..self.plan.term_max));
             let holder = self.leases.holder(["ann", "bob", "cid"][number as usize % 3], term);
             // Most tables have no reader, which would keep releases off their fastest path.
-            let ends = (self.plan.seed % 3 == 0 && self.random.bool()).then(|| self.leases.ends());
+            let ends = (self.plan.seed.is_multiple_of(3) && self.random.bool())
+                .then(|| self.leases.ends());
             if self.random.bool() {
                 self.use_one_off_keys(&holder);
             }

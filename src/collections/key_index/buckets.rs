@@ -92,7 +92,7 @@ impl Buckets {
     /// Adds a bucket, and gives it its share of its parent's links.
     fn grow(&mut self) {
         let new = self.len;
-        if new % SEGMENT == 0 {
+        if new.is_multiple_of(SEGMENT) {
             self.high.push(Vec::with_capacity(SEGMENT));
         }
         self.len += 1;
@@ -113,7 +113,7 @@ impl Buckets {
             for link in removed.links() {
                 self.bucket_mut(last - bit).push(*link);
             }
-            if last % SEGMENT == 0 {
+            if last.is_multiple_of(SEGMENT) {
                 self.high.pop();
             }
             if last == bit {

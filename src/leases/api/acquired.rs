@@ -77,7 +77,7 @@ impl<'a, K: Key> Acquired<'a, K> {
     pub(in crate::leases) fn push(&mut self, lease: Lease<K>) -> Result<(), Lost> {
         self.leases.push(lease);
         let clock = self.holder.time();
-        if self.len() % CLOCK_EVERY == 0
+        if self.len().is_multiple_of(CLOCK_EVERY)
             && clock.now().saturating_sub(self.renewed_at) >= self.holder.terms.third
         {
             for lease in &mut self.leases[self.enrolled.len()..] {

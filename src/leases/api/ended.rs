@@ -76,10 +76,10 @@ impl<K: Key> Ended<K> {
         work: Pin<&mut F>,
         cx: &mut Context<'_>,
     ) -> Poll<Result<F::Output, Lost>> {
-        if self.tenure.cause().is_none() {
-            if let Poll::Ready(output) = work.poll(cx) {
-                return Poll::Ready(Ok(output));
-            }
+        if self.tenure.cause().is_none()
+            && let Poll::Ready(output) = work.poll(cx)
+        {
+            return Poll::Ready(Ok(output));
         }
         // Last, so that work which is ready at once needs no waker.
         Pin::new(&mut *self).poll(cx).map(|cause| Err(self.tenure.lost(cause, Duration::ZERO)))

@@ -108,10 +108,10 @@ impl<K: Key> Remote<K> {
     /// Returns a new call about a role of a key. A derived key replaces a `String`, and accompanies any other type.
     pub(super) fn call(&self, mut key: K, role: Role, sender: Option<HolderId>) -> RemoteCall<K> {
         let mut derived = self.derived_key(&key, role);
-        if let Some(text) = (&mut key as &mut dyn Any).downcast_mut::<String>() {
-            if let Some(derived) = derived.take() {
-                *text = derived;
-            }
+        if let Some(text) = (&mut key as &mut dyn Any).downcast_mut::<String>()
+            && let Some(derived) = derived.take()
+        {
+            *text = derived;
         }
         RemoteCall::new(Arc::new(key), derived.map(Arc::from), sender)
     }

@@ -198,17 +198,17 @@ impl<K: Key> LeasesState<K> {
         let (_, found) = unsafe { self.read_cell(cell, IfClaimed::Ignore) }?;
 
         // A lease that is held in this cell and has no queue is its occupant, so it needs no step 3.
-        if let Some(occupant) = &found {
-            if let Some(lease) = occupant.lease().filter(|lease| lease.is_held_without_queue()) {
-                let tenure = &occupant.tenure;
-                tenure.watch_in_scan(now);
-                if occupant.reclaim_if_due(Ahead::Lease(lease), now) == Standing::Holds {
-                    return Some(revisit_at_expiry(tenure, lease, now));
-                }
-                // It has left. Unless a first waiter or a new request has raced with that, the cell is empty.
-                // SAFETY: by the contract.
-                unsafe { cell.load() }?;
+        if let Some(occupant) = &found
+            && let Some(lease) = occupant.lease().filter(|lease| lease.is_held_without_queue())
+        {
+            let tenure = &occupant.tenure;
+            tenure.watch_in_scan(now);
+            if occupant.reclaim_if_due(Ahead::Lease(lease), now) == Standing::Holds {
+                return Some(revisit_at_expiry(tenure, lease, now));
             }
+            // It has left. Unless a first waiter or a new request has raced with that, the cell is empty.
+            // SAFETY: by the contract.
+            unsafe { cell.load() }?;
         }
         drop(found);
         // SAFETY: by the contract.

@@ -271,10 +271,10 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
         if !self.time.passes_gate(ticks) {
             self.term_ticks(own.holder.terms.granted).map_err(acquire_error)?;
         }
-        if own.holder.leases.index.is_some() {
-            if let Some(turn) = contention::contend(own, options, waker)? {
-                return Ok(turn);
-            }
+        if own.holder.leases.index.is_some()
+            && let Some(turn) = contention::contend(own, options, waker)?
+        {
+            return Ok(turn);
         }
         let granted = |handle| self.grant_for(own, handle).map_or(Turn::Again, Turn::Granted);
         if !options.queues {
@@ -282,10 +282,8 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
         }
         let may_wait = <dyn Timebase>::may_wait(self);
         let attempts_first = options.takes_over || may_wait.is_err();
-        if attempts_first {
-            if let Ok(handle) = self.attempt_once(own, options.takes_over)? {
-                return Ok(granted(handle));
-            }
+        if attempts_first && let Ok(handle) = self.attempt_once(own, options.takes_over)? {
+            return Ok(granted(handle));
         }
         may_wait?;
         let hash = Hash::of(&self.hasher, &own.key);
@@ -353,10 +351,11 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
         };
         let mut replies = Vec::new();
         for request in leases.tenures() {
-            if request.is_asking() && request.role() == Role::Plain {
-                if let Some(reply) = revoke(request) {
-                    replies.push(reply);
-                }
+            if request.is_asking()
+                && request.role() == Role::Plain
+                && let Some(reply) = revoke(request)
+            {
+                replies.push(reply);
             }
         }
         replies

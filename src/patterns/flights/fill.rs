@@ -81,10 +81,10 @@ impl<F: IntoFuture> Future for InPlace<'_, F> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         // SAFETY: this moves only an unstarted fill.
         let slot = unsafe { self.0.as_mut().get_unchecked_mut() };
-        if let Slot::Unstarted(_) = slot {
-            if let Slot::Unstarted(fill) = mem::replace(slot, Slot::Empty) {
-                *slot = Slot::Running(fill.into_future());
-            }
+        if let Slot::Unstarted(_) = slot
+            && let Slot::Unstarted(fill) = mem::replace(slot, Slot::Empty)
+        {
+            *slot = Slot::Running(fill.into_future());
         }
         let Slot::Running(fill) = slot else { unreachable!("it was polled after a panic") };
         // SAFETY: the slot is pinned, and a running fill leaves it only by being dropped.

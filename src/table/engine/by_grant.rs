@@ -36,12 +36,11 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     #[inline]
     pub(crate) fn renew_by_grant(&self, id: GrantId, term: Duration) -> Result<(), RenewError> {
         let ticks = self.rate.ticks_floor(term);
-        if self.passes_renewal_gate(ticks) {
-            if let Some(PeekedLease { peek, found, time }) = self.peek_lease(id) {
-                if self.renew_peeked(found, time, ticks, None, &peek) {
-                    return Ok(());
-                }
-            }
+        if self.passes_renewal_gate(ticks)
+            && let Some(PeekedLease { peek, found, time }) = self.peek_lease(id)
+            && self.renew_peeked(found, time, ticks, None, &peek)
+        {
+            return Ok(());
         }
         self.renew_checked(id, term, None)
     }

@@ -237,13 +237,14 @@ impl<K: Clone> ReplacementPlan<K> {
         if self.expired > 0 && ctx.events.emits(EndCause::Expired) {
             self.ended.reserve_exact(self.expired as usize);
             for (index, word) in page.slots().iter().map(Slot::word).enumerate() {
-                if word.is_leased() && !self.keeps(index) {
-                    if let Some(ended) = ctx.report(page, index, word, EndCause::Expired) {
-                        if let (Some(sink), Some(holder)) = (ctx.events.sink(), ended.holder) {
-                            sink.prefetch(holder);
-                        }
-                        self.ended.push(ended);
+                if word.is_leased()
+                    && !self.keeps(index)
+                    && let Some(ended) = ctx.report(page, index, word, EndCause::Expired)
+                {
+                    if let (Some(sink), Some(holder)) = (ctx.events.sink(), ended.holder) {
+                        sink.prefetch(holder);
                     }
+                    self.ended.push(ended);
                 }
             }
         }

@@ -61,10 +61,10 @@ pub(super) fn prefetch_value<K>(sink: &dyn Sink<K>, slot: &Slot<K>, time: u64) {
         return;
     }
     let word = slot.word();
-    if word.is_reclaimable(time) {
-        if let Some(holder) = slot.holder_of(word.stamp()) {
-            sink.prefetch(holder);
-        }
+    if word.is_reclaimable(time)
+        && let Some(holder) = slot.holder_of(word.stamp())
+    {
+        sink.prefetch(holder);
     }
 }
 

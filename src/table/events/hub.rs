@@ -358,10 +358,10 @@ impl<K> Hub<K> {
         // Each recipient is served once the next one is known.
         let mut last = None;
         for recipient in self.recipients(pinned) {
-            if recipient.wants(ended.cause) {
-                if let Some(previous) = last.replace(recipient) {
-                    previous.post(Cow::Borrowed(&ended), pinned);
-                }
+            if recipient.wants(ended.cause)
+                && let Some(previous) = last.replace(recipient)
+            {
+                previous.post(Cow::Borrowed(&ended), pinned);
             }
         }
         match (last, &self.listener) {

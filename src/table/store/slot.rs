@@ -28,7 +28,7 @@ pub(crate) const SLOTS: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) 
     48
 };
 
-const _: () = assert!(SLOTS % 2 == 0 && SLOTS <= 64, "slot indices fit the six low bits");
+const _: () = assert!(SLOTS.is_multiple_of(2) && SLOTS <= 64, "slot indices fit the six low bits");
 
 /// It takes 24 bytes and the key, so two slots of a `u64` table share a cache line.
 #[repr(C)]

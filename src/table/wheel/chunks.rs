@@ -76,14 +76,14 @@ impl<T: Copy> Chunks<T> {
     #[inline]
     pub(super) fn append(&mut self, bucket: &mut Bucket, item: Item<T>) -> u32 {
         let tail = bucket.tail;
-        if let Some(chunk) = self.chunks.get_mut(tail as usize) {
-            if let Some(place) = chunk.items.get_mut(usize::from(chunk.used)) {
-                *place = item;
-                let position = join(tail, chunk.used);
-                chunk.used += 1;
-                chunk.live += 1;
-                return position;
-            }
+        if let Some(chunk) = self.chunks.get_mut(tail as usize)
+            && let Some(place) = chunk.items.get_mut(usize::from(chunk.used))
+        {
+            *place = item;
+            let position = join(tail, chunk.used);
+            chunk.used += 1;
+            chunk.live += 1;
+            return position;
         }
         let index = self.chunk_with(item, tail);
         match tail {

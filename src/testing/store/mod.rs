@@ -350,11 +350,11 @@ impl<K: Key> Look<'_, K> {
         let is_its = |grant: &Grant<K>| grant.id == release.id();
         if row.grant.as_ref().is_some_and(is_its) || self.breaks(Rule::ReleasesOnlyItsOwn) {
             self.end(row);
-        } else if let Some(at) = row.queue.iter().position(|it| it.ask.id() == release.id()) {
-            if !self.breaks(Rule::ForgetsWhoLeft) {
-                let waiting = row.queue.remove(at);
-                self.answers.push(Box::new(move || drop(waiting)));
-            }
+        } else if let Some(at) = row.queue.iter().position(|it| it.ask.id() == release.id())
+            && !self.breaks(Rule::ForgetsWhoLeft)
+        {
+            let waiting = row.queue.remove(at);
+            self.answers.push(Box::new(move || drop(waiting)));
         }
         self.answers.push(answer(Release::released)(release));
     }

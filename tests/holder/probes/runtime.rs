@@ -140,7 +140,7 @@ impl Queues {
             return Some(entry);
         }
         worker.polls += 1;
-        let own = if worker.polls % GLOBAL_EVERY == 0 {
+        let own = if worker.polls.is_multiple_of(GLOBAL_EVERY) {
             self.global.pop_front().or_else(|| worker.local.pop_front())
         } else {
             worker.local.pop_front().or_else(|| self.global.pop_front())

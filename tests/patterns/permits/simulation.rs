@@ -24,7 +24,7 @@ enum Kind {
 impl Kind {
     /// Even seeds simulate a semaphore, odd ones a read-write lock.
     fn draw(seed: u64, rng: &mut Rng) -> Self {
-        if seed % 2 == 0 {
+        if seed.is_multiple_of(2) {
             Self::Permit
         } else {
             *rng.pick(&[Self::Shared, Self::Shared, Self::Exclusive])

@@ -276,7 +276,7 @@ impl Server {
 
 impl Node for Server {
     fn start(process: &Process, seed: u64) -> Self {
-        let is_even = seed % 2 == 0;
+        let is_even = seed.is_multiple_of(2);
         let groups = [6, 4]
             .map(|count| shards(process, count))
             .map(|it| if is_even { it.even() } else { it });

@@ -41,10 +41,11 @@ impl Grantor {
         let mut guard = self.leases.lock();
         let (last, leases) = &mut *guard;
         let now = Self::now(self.start);
-        if let Some(lease) = leases.get(&resource) {
-            if now <= lease.deadline && !self.faults.ignores_deadline_on_grant {
-                return Outcome::Refused { by: Some(lease.token) };
-            }
+        if let Some(lease) = leases.get(&resource)
+            && now <= lease.deadline
+            && !self.faults.ignores_deadline_on_grant
+        {
+            return Outcome::Refused { by: Some(lease.token) };
         }
         *last += 1;
         let skewed = self.faults.tokens_by_holder;

@@ -278,12 +278,13 @@ impl<'a> Scan<'a> {
             return;
         };
         let token = &tokens[call];
-        if let Some(last) = found.sites.last_mut() {
-            if last.place == token.place && last.file == self.source.path {
-                last.orderings.push(ordering);
-                last.reason = self.reason(token.place.0, &last.orderings);
-                return;
-            }
+        if let Some(last) = found.sites.last_mut()
+            && last.place == token.place
+            && last.file == self.source.path
+        {
+            last.orderings.push(ordering);
+            last.reason = self.reason(token.place.0, &last.orderings);
+            return;
         }
         let function = scopes.iter().rev().find_map(|scope| match scope {
             Scope::Function(name) => Some(*name),

@@ -217,10 +217,10 @@ fn tenure_of<K: Key>(leases: &LeasesState<K>, key: &K, grant: &PermitEntry) -> O
 impl<K: Key> Backend<K> for PermitTable<K> {
     fn first_try(&self, own: &Tenure<K>, cell: &mut MaybeUninit<Grant>) -> FirstTry {
         let (at, terms) = (self.address(own), &own.holder.terms);
-        if own.counted().is_some() {
-            if let Some(holder) = self.adopt_conflicting(own, at) {
-                return behind(holder);
-            }
+        if own.counted().is_some()
+            && let Some(holder) = self.adopt_conflicting(own, at)
+        {
+            return behind(holder);
         }
         let (mut lookup, mut shard) = self.find(at, &own.key, true);
         if let Some(found) = lookup.semaphore.filter(|it| shard.semaphores[*it].has_waiters()) {

@@ -44,10 +44,10 @@ impl<K: Key> Tenure<K> {
             {
                 return Ok(lease.token);
             }
-        } else if let Some(lease) = self.granted_in(state) {
-            if self.holder.keeper().peek(lease).remaining > self.holder.terms.margin {
-                return Ok(lease.token());
-            }
+        } else if let Some(lease) = self.granted_in(state)
+            && self.holder.keeper().peek(lease).remaining > self.holder.terms.margin
+        {
+            return Ok(lease.token());
         }
         self.check_slow()
     }
@@ -151,10 +151,10 @@ impl<K: Key> Tenure<K> {
             if self.try_renew_indexed(lease) {
                 return Ok(lease.token);
             }
-        } else if let Some(lease) = self.granted_in(state) {
-            if self.holder.keeper().peek(lease).lasts(self.holder.terms.enough) {
-                return Ok(lease.token());
-            }
+        } else if let Some(lease) = self.granted_in(state)
+            && self.holder.keeper().peek(lease).lasts(self.holder.terms.enough)
+        {
+            return Ok(lease.token());
         }
         self.renew_slow()
     }

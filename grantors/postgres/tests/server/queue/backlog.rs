@@ -147,7 +147,7 @@ async fn batch_workers_finish_each_item_once() {
                 };
                 let ends = batch.into_iter().map(|job| {
                     let key: u32 = job.key().parse().unwrap();
-                    if key % 499 == 0 && job.attempt() == 1 {
+                    if key.is_multiple_of(499) && job.attempt() == 1 {
                         return job.retry_in(Duration::ZERO, "once more");
                     }
                     finished.push((key, job.attempt()));
