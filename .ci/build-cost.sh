@@ -35,9 +35,9 @@ RUST
         cargo build --quiet --release --manifest-path "$user/Cargo.toml" --target-dir "$target"
     echo "compiler $(rustc --version), $(uname -m)"
     # Instructions are the indented lines.
-    echo "library $(grep -c '^  ' "$target"/release/deps/leasehold-*.ll)"
+    echo "library $(grep -c '^  ' "$target"/release/build/leasehold/*/out/leasehold*.ll)"
     for name in program readme pool; do
-        echo "$name $(grep -c '^  ' "$target/release/deps/$name"-*.ll)"
+        echo "$name $(grep -c '^  ' "$target"/release/build/program/*/out/"$name"*.ll)"
     done
 }
 

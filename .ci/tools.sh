@@ -56,19 +56,6 @@ need_prebuilt_tool() {
     need_cargo_tool "$@"
 }
 
-# need_rust VERSION: puts that toolchain first in the path, from conda-forge if there is micromamba, or from rustup.
-need_rust() {
-    local root=$cache/rust-$1
-    if command -v micromamba; then
-        [[ -x $root/bin/rustc ]] || micromamba create --quiet --yes --prefix "$root" -c conda-forge "rust=$1"
-    else
-        rustup toolchain install --profile minimal "$1"
-        root=$(rustc "+$1" --print sysroot)
-    fi
-    PATH=$root/bin:$PATH
-    rustc --version | grep -F "rustc $1."
-}
-
 # Makes sure that the toolchain has the standard library's source. Without it, switches to conda-forge's of that version.
 need_rust_src() {
     local version root

@@ -169,7 +169,7 @@ impl Crew {
 
     /// Overrides the patience once, for a running task that knows better whether another thread would help.
     pub(crate) fn join_after(self: &Arc<Self>, delay: Duration) {
-        self.state.lock().next_join = Some(Instant::now() + delay).filter(|_| !delay.is_zero());
+        self.state.lock().next_join = (!delay.is_zero()).then(|| Instant::now() + delay);
         self.staff();
     }
 

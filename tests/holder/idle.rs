@@ -373,7 +373,7 @@ fn each_request_that_times_out_gets_its_probe() {
     for outlasts_its_probe in [false, true] {
         for_each_case(|case| {
             let mut actor = Actor::new(case.hold());
-            let first = Some(Task::waiting(case.request())).filter(|_| outlasts_its_probe);
+            let first = outlasts_its_probe.then_some(Task::waiting(case.request()));
             assert_eq!(actor.run_for(&case.world, FIRST_PROBE), 1);
             drop(first);
             // The executor is blocked from here on.
@@ -495,6 +495,7 @@ fn a_waker_that_outlives_its_wait_lease_or_leases_harms_nothing() {
 #[test]
 fn a_waker_that_panics_when_the_sweeper_drops_it_hides_no_other_hang() {
     struct PanicsOnDrop;
+    #[expect(clippy::manual_noop_waker, reason = "its destructor acts")]
     impl std::task::Wake for PanicsOnDrop {
         fn wake(self: Arc<Self>) {}
     }

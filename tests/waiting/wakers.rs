@@ -390,6 +390,7 @@ fn inv_32_timers_go_on_after_a_panic() {
 #[test]
 fn inv_32_a_waker_that_a_timer_drops_may_set_a_timer() {
     struct Asks(World, Sender<()>);
+    #[expect(clippy::manual_noop_waker, reason = "its destructor acts")]
     impl Wake for Asks {
         fn wake(self: Arc<Self>) {}
     }

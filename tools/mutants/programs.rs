@@ -192,8 +192,7 @@ impl Program {
         let (ended, silence) = self.run(0, SLOWEST, copy, scratch, Some(&path))?;
         (self.takes, self.silence) = (begun.elapsed(), silence);
         let numbers = fs::read(&path)?;
-        let number = |bytes: &[u8]| u32::from_le_bytes(bytes.try_into().expect("four bytes"));
-        self.reached = numbers.chunks_exact(4).map(number).collect();
+        self.reached = numbers.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
         Ok(ended)
     }
 

@@ -144,7 +144,7 @@ impl Simulation<'_> {
         let leases: Vec<_> = [&first.1].into_iter().chain(other).collect();
         let obstacles: Vec<_> = leases.iter().filter_map(|lease| self.obstacle(lease)).collect();
         let (map, step, panics) = (self.map, self.steps, self.random.one_in(8));
-        let new = Some(step).filter(|_| !self.random.one_in(4));
+        let new = (!self.random.one_in(4)).then_some(step);
         let mut change = |values: &mut [&mut Option<u64>]| {
             assert_eq!(obstacles, [], "the closure must not run");
             for (lease, value) in leases.iter().zip(values) {
