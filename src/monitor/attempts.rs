@@ -71,11 +71,7 @@ impl JobEvent {
     /// Only a queue in a database has a name, and only some types of keys have a text.
     #[inline]
     pub(crate) fn log(self, queue: Option<&str>, key: Option<&str>, attempt: u32, error: &str) {
-        let mut end = error.len().min(MAX_ERROR_BYTES);
-        while !error.is_char_boundary(end) {
-            end -= 1;
-        }
-        let error = &error[..end];
+        let error = &error[..error.floor_char_boundary(MAX_ERROR_BYTES)];
         #[cfg(feature = "tracing")]
         self.emit(queue, key, attempt, error);
 

@@ -136,8 +136,7 @@ impl Outcome {
 /// Returns an error text within the limit, and without NUL characters.
 pub(super) fn storable(mut text: String) -> Arc<str> {
     if text.len() > MAX_ERROR {
-        let end = (0..=MAX_ERROR - 3).rfind(|end| text.is_char_boundary(*end));
-        text.replace_range(end.unwrap_or(0).., "...");
+        text.replace_range(text.floor_char_boundary(MAX_ERROR - 3).., "...");
     }
     text.replace('\0', " ").into()
 }
