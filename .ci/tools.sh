@@ -56,26 +56,26 @@ need_prebuilt_tool() {
     need_cargo_tool "$@"
 }
 
-# Makes sure that the toolchain has the standard library's source. Without it, switches to conda-forge's of that version.
-need_rust_src() {
-    local version root
-    [[ ! -d $(rustc --print sysroot)/lib/rustlib/src/rust/library ]] || return 0
-    command -v micromamba || { rustup component add rust-src; return; }
-    version=$(rustc --version | cut -d' ' -f2)
-    root=$cache/rust-src-$version
-    [[ -x $root/bin/rustc ]] || micromamba create --quiet --yes --prefix "$root" -c conda-forge rust{,-src}="$version"
+# use_conda_rust PACKAGE: switches to conda-forge's Rust with that component. It lags behind our `rust-version`, so the
+# steps that get here pass `--ignore-rust-version`.
+use_conda_rust() {
+    local version=1.96.0
+    local root=$cache/$1-$version
+    [[ -x $root/bin/rustc ]] || micromamba create --quiet --yes --prefix "$root" -c conda-forge {rust,"$1"}=$version
     PATH=$root/bin:$PATH
 }
 
-# need_target TARGET: makes sure that the toolchain has that standard library. conda-forge has fewer targets for the
-# latest Rust, so there this switches to an earlier one.
+# Makes sure that the toolchain has the standard library's source.
+need_rust_src() {
+    [[ ! -d $(rustc --print sysroot)/lib/rustlib/src/rust/library ]] || return 0
+    command -v micromamba || { rustup component add rust-src; return; }
+    use_conda_rust rust-src
+}
+
+# need_target TARGET: makes sure that the toolchain has that standard library.
 need_target() {
-    local version=1.94.0 root
     command -v micromamba || { rustup target add "$1"; return; }
-    root=$cache/rust-$version-$1
-    [[ -x $root/bin/rustc ]] ||
-        micromamba create --quiet --yes --prefix "$root" -c conda-forge {rust,"rust-std-$1"}=$version
-    PATH=$root/bin:$PATH
+    use_conda_rust "rust-std-$1"
 }
 
 # need_windows_std TARGET: like `need_target` for a GNU target, whose standard library conda-forge lacks. There, Cargo

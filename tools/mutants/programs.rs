@@ -155,7 +155,7 @@ impl Suite {
             return Err(io::Error::other(text.into_owned()));
         }
         let program = |line: &str| {
-            // For example `  Executable tests/dropped.rs (target/debug/deps/dropped-1234)`.
+            // For example `  Executable tests/dropped.rs (target/debug/build/leasehold/1234/out/dropped-1234)`.
             let (_, file) = line.trim().strip_prefix("Executable ")?.rsplit_once(" (")?;
             let file = copy.join(file.trim_end_matches(')'));
             let (name, _) = file.file_name()?.to_str()?.rsplit_once('-')?;
