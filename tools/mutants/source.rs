@@ -170,10 +170,10 @@ struct Consts<'a>(&'a Source, Vec<Range<usize>>);
 
 impl<'ast> Visit<'ast> for Consts<'_> {
     fn visit_signature(&mut self, signature: &'ast syn::Signature) {
-        if let Some(constness) = signature.constness {
-            if self.0.is_free(&signature.ident.to_string()) {
-                self.1.push(self.0.range(constness.span));
-            }
+        if let Some(constness) = signature.constness
+            && self.0.is_free(&signature.ident.to_string())
+        {
+            self.1.push(self.0.range(constness.span));
         }
         visit::visit_signature(self, signature);
     }
