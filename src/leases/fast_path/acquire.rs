@@ -7,6 +7,7 @@
 //!                        '-- contention::queue --> queued in the index
 //! ```
 
+use core::hint::unreachable_unchecked;
 use core::mem::ManuallyDrop;
 use core::num::NonZeroUsize;
 use core::ptr;
@@ -105,8 +106,11 @@ unsafe fn start_on<K: Key, const IS_LOCK: bool>(
 ) -> Started<K> {
     // SAFETY: `holder` keeps its leases alive, and later the tenure does.
     let leases = unsafe { &*Arc::as_ptr(&holder.leases) };
-    // SAFETY: by the contract.
-    let index = unsafe { leases.index.as_ref().unwrap_unchecked() };
+    // With `as_ref().unwrap_unchecked()`, the compiler keeps the check.
+    let Some(index) = &leases.index else {
+        // SAFETY: by the contract.
+        unsafe { unreachable_unchecked() }
+    };
 
     // Hash the key. This is the only code of the user's, and nothing has to be undone if it panics.
     let hash = index.hash(&key);
