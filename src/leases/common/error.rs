@@ -100,7 +100,7 @@ impl fmt::Display for AcquireError {
 
 impl Error for AcquireError {}
 
-/// Wraps the error, which [`io::Error::downcast`] returns. A key that is held, or whose queue is full, has the kind
+/// Wraps the error, which [`io::Error`]'s `downcast` returns. A key that is held, or whose queue is full, has the kind
 /// [`ResourceBusy`](io::ErrorKind::ResourceBusy), and a timeout [`TimedOut`](io::ErrorKind::TimedOut).
 impl From<AcquireError> for io::Error {
     fn from(error: AcquireError) -> Self {
