@@ -115,11 +115,27 @@ impl Finder<'_> {
     }
 
     fn condition(&mut self, condition: &Expr, values: &[&'static str]) {
-        if !matches!(condition, Expr::Let(_)) {
-            for value in values {
-                self.add(condition.span(), Change::Value(value));
+        match condition {
+            Expr::Let(_) => {}
+            Expr::Binary(chain) if has_let(condition) => {
+                self.condition(&chain.left, values);
+                self.condition(&chain.right, values);
+            }
+            _ => {
+                for value in values {
+                    self.add(condition.span(), Change::Value(value));
+                }
             }
         }
+    }
+}
+
+/// Returns whether a condition is a `let` or a let chain. Neither compiles with another value or operator.
+fn has_let(condition: &Expr) -> bool {
+    match condition {
+        Expr::Let(_) => true,
+        Expr::Binary(chain) => has_let(&chain.left) || has_let(&chain.right),
+        _ => false,
     }
 }
 
@@ -211,7 +227,10 @@ impl<'ast> Visit<'ast> for Finder<'_> {
     fn visit_type(&mut self, _: &'ast syn::Type) {}
 
     fn visit_expr_binary(&mut self, expr: &'ast syn::ExprBinary) {
-        if let Some(to) = other(&expr.op) {
+        if let Some(to) = other(&expr.op)
+            && !has_let(&expr.left)
+            && !has_let(&expr.right)
+        {
             let at = self.source.range(expr.op.span());
             self.add(expr.span(), Change::Operator { at, to });
         }
