@@ -1,6 +1,5 @@
 //! The shards behind their locks: changing one, and finding a key in it without running user code there.
 
-use core::ops::DerefMut;
 use core::{array, mem};
 
 use crossbeam_utils::CachePadded;
@@ -13,7 +12,7 @@ use crate::key::{Key, is_standard};
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::weak_waker;
-use crate::sync::{Lock, panics};
+use crate::sync::{Lock, LockGuard, panics};
 use crate::table::engine::permit_host::PermitHost;
 use crate::timers::Timebase;
 
@@ -91,7 +90,7 @@ impl<K: Key> PermitTable<K> {
     }
 
     #[inline(always)]
-    pub(super) fn lock(&self, number: u16) -> impl DerefMut<Target = Shard<K>> {
+    pub(super) fn lock(&self, number: u16) -> LockGuard<'_, Shard<K>> {
         #[cfg(test)]
         LOCKS_TAKEN.set(LOCKS_TAKEN.get() + 1);
         self.shards[usize::from(number) % self.shards.len()].lock()
@@ -113,7 +112,7 @@ impl<K: Key> PermitTable<K> {
         at: Address,
         key: &K,
         inserts: bool,
-    ) -> (Lookup<'_, K>, impl DerefMut<Target = Shard<K>>) {
+    ) -> (Lookup<'_, K>, LockGuard<'_, Shard<K>>) {
         if is_standard::<K>() {
             let shard = self.lock(at.shard());
             let semaphore = shard.semaphores.find_standard(at, key);
@@ -155,7 +154,7 @@ impl<K: Key> PermitTable<K> {
     pub(super) fn update_locked<R>(
         &self,
         number: u16,
-        locked: impl DerefMut<Target = Shard<K>>,
+        locked: LockGuard<'_, Shard<K>>,
         change: impl FnOnce(&mut Shard<K>, u64, &mut Deferred<K>) -> R,
     ) -> R {
         let mut deferred = Deferred::new();
