@@ -130,7 +130,7 @@ impl Finder<'_> {
     }
 }
 
-/// Returns whether a condition is a `let` or a let chain. Neither compiles with another value or operator.
+/// Returns whether a condition is a `let` or a let chain. A mutant that replaces one, or its `&&`, does not compile.
 fn has_let(condition: &Expr) -> bool {
     match condition {
         Expr::Let(_) => true,

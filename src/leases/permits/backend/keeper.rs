@@ -3,6 +3,7 @@
 //! The holder has a copy of its deadline, so that checks and most renewals take no lock. The copy is 0 once the lease is
 //! revoked or has ended.
 
+use core::ops::DerefMut;
 use core::time::Duration;
 
 use super::shard::{PermitEntry, Shard};
@@ -11,7 +12,6 @@ use crate::key::Key;
 use crate::leases::common::error::Cause;
 use crate::leases::state::grant::{Apart, Grant, Keeper, NotRenewed, PermitGrant};
 use crate::monitor::stats::Stats;
-use crate::sync::LockGuard;
 use crate::sync::atomic::Ordering;
 use crate::table::store::handle::Valid;
 
@@ -57,7 +57,7 @@ impl<K: Key> PermitTable<K> {
 
     /// Releases a lease that others wait for, or that may have expired.
     #[inline(never)]
-    fn release_slow(&self, lease: &PermitGrant, locked: LockGuard<'_, Shard<K>>) {
+    fn release_slow(&self, lease: &PermitGrant, locked: impl DerefMut<Target = Shard<K>>) {
         let index = lease.entry.index as usize;
         self.update_locked(lease.entry.shard, locked, |shard, now, deferred| {
             let Some((grant, stats)) = shard.find(lease) else {

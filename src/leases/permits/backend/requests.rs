@@ -40,7 +40,7 @@ use crate::leases::state::seam::{Backend, Options, Owners, Queue, Source, Turn};
 use crate::leases::state::{LeasesState, Tenure};
 use crate::monitor::stats::Stats;
 use crate::sync::atomic::AtomicU64;
-use crate::sync::lend_lock;
+use crate::sync::fair::Fair;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::weak_waker;
@@ -275,8 +275,7 @@ impl<K: Key> Backend<K> for PermitTable<K> {
             // An expired grant is no reason to reject or queue the request.
             if shard.first_check() < now {
                 // After a mass expiry there are many of these steps, and other requests must get in between them.
-                lend_lock(&mut shard);
-                self.update_locked(at.shard(), shard, Shard::expire_some);
+                self.update_locked(at.shard(), Fair::new(shard), Shard::expire_some);
                 continue;
             }
             shard.stats.refusals += 1;

@@ -1,5 +1,6 @@
 //! The shards behind their locks: changing one, and finding a key in it without running user code there.
 
+use core::ops::DerefMut;
 use core::{array, mem};
 
 use crossbeam_utils::CachePadded;
@@ -154,7 +155,7 @@ impl<K: Key> PermitTable<K> {
     pub(super) fn update_locked<R>(
         &self,
         number: u16,
-        locked: LockGuard<'_, Shard<K>>,
+        locked: impl DerefMut<Target = Shard<K>>,
         change: impl FnOnce(&mut Shard<K>, u64, &mut Deferred<K>) -> R,
     ) -> R {
         let mut deferred = Deferred::new();
