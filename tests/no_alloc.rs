@@ -195,6 +195,7 @@ fn leases_on_known_integer_keys_need_no_allocation() {
 }
 
 #[test]
+#[cfg_attr(feature = "tracing", ignore = "the event of the overrun allocates")]
 fn dropping_an_expired_lease_needs_no_allocation() {
     for tier in support::TIERS {
         for is_swept in [true, false] {
@@ -265,6 +266,7 @@ fn a_timeout_that_does_not_fire_needs_no_allocation() {
 }
 
 #[test]
+#[cfg_attr(feature = "tracing", ignore = "the search for a deadlock allocates")]
 fn a_permit_or_writer_that_waits_allocates_once() {
     let ann = Leases::<u64>::default().holder("ann", DAY);
     let lock = KeyedRwLock::<u64>::new();
