@@ -266,7 +266,6 @@ fn a_timeout_that_does_not_fire_needs_no_allocation() {
 }
 
 #[test]
-#[cfg_attr(feature = "tracing", ignore = "the search for a deadlock allocates")]
 fn a_permit_or_writer_that_waits_allocates_once() {
     let ann = Leases::<u64>::default().holder("ann", DAY);
     let lock = KeyedRwLock::<u64>::new();
@@ -274,7 +273,11 @@ fn a_permit_or_writer_that_waits_allocates_once() {
         let permits =
             allocations_in(100, queue_and_drain(waiters, || ann.permit(1, 1).timeout(DAY)));
         let writers = allocations_in(100, queue_and_drain(waiters, || lock.write(1).timeout(DAY)));
-        assert_eq!([permits, writers], [100 * waiters as u64; 2]);
+        assert_eq!(writers, 100 * waiters as u64);
+        // With `tracing`, a permit's search for a deadlock allocates.
+        if !cfg!(feature = "tracing") {
+            assert_eq!(permits, 100 * waiters as u64);
+        }
     }
 }
 
