@@ -21,4 +21,6 @@ mod patterns;
 mod pool;
 mod process;
 mod sessions;
+#[cfg(not(leasehold_core_tests))]
+mod stalled;
 mod waiting;

@@ -2,7 +2,7 @@
 
 use core::convert::identity;
 use core::fmt;
-use core::task::{Context, Poll};
+use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
 use super::inner::Inner;
@@ -95,6 +95,11 @@ macro_rules! guard {
             #[inline(always)]
             fn set_backoff(pending: &mut Self::Pending, backoff: Backoff) {
                 pending.set_backoff(backoff);
+            }
+
+            #[inline(always)]
+            fn withdrawal(pending: &Self::Pending) -> Option<Waker> {
+                pending.withdrawal()
             }
 
             #[inline(always)]

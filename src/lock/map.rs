@@ -2,7 +2,7 @@
 
 use core::fmt;
 use core::ops::{Deref, DerefMut};
-use core::task::{Context, Poll};
+use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
 use super::guard::{Guard, Single};
@@ -247,6 +247,11 @@ macro_rules! locked {
             #[inline(always)]
             fn set_backoff((pending, _): &mut Self::Pending, backoff: Backoff) {
                 <$keys>::set_backoff(pending, backoff);
+            }
+
+            #[inline(always)]
+            fn withdrawal((pending, _): &Self::Pending) -> Option<Waker> {
+                <$keys>::withdrawal(pending)
             }
 
             #[inline(always)]

@@ -192,8 +192,9 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
     ///
     /// Inserts of one key are served in FIFO order, from their first poll. The TTL counts from when the token is
     /// returned. Until then the key is reserved: it has no session, but `try_insert` fails. An insert that is not polled
-    /// within its TTL or 10 s after its turn has come goes to the back of the queue. A waiting insert reserves no room, so
-    /// it can fail with `Full` when its turn comes.
+    /// within its TTL or 10 s after its turn has come goes to the back of the queue. The other inserts are woken then, and have
+    /// nine tenths of that time to keep their places. A waiting insert reserves no room, so it can fail with `Full` when its
+    /// turn comes.
     ///
     /// # Example
     ///

@@ -10,6 +10,7 @@ use super::offloaded::Offloaded;
 use super::queue::Timers;
 use super::stripes::Stripes;
 use super::sweeper::{Sweeper, SweeperThread};
+use super::withdrawals::Withdrawals;
 use crate::clock::TickRate;
 use crate::error::TryAcquireError;
 use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -61,6 +62,7 @@ pub(crate) struct TimeDriver {
     /// The sweeper of a forked child wakes this first.
     pub(crate) after_fork: OnceLock<Waker>,
     pub(super) timeouts: Stripes,
+    pub(crate) withdrawals: Withdrawals,
 }
 
 impl TimeDriver {
@@ -78,6 +80,7 @@ impl TimeDriver {
             is_system_time: false,
             after_fork: OnceLock::new(),
             timeouts: Stripes::default(),
+            withdrawals: Withdrawals::default(),
             sweeper,
             rate,
             max_term,
@@ -171,17 +174,39 @@ impl TimeDriver {
         })
     }
 
-    /// Fires the timers that are due, and then the timeouts. Beyond `at_most` of each, they stay due.
+    /// Returns whether a running task's timeout has passed. If so, records how late the task is.
+    #[inline]
+    pub(super) fn has_timed_out(&self, tick: u64, now: u64) -> bool {
+        if tick <= now {
+            self.withdrawals.note_timeout(tick, now, self.rate);
+        }
+        tick <= now
+    }
+
+    /// Fires the timeouts and the timers that are due. Beyond `at_most` of each, they stay due.
     ///
     /// Returns whether any was due.
     pub(crate) fn fire(&self, now: u64, at_most: usize) -> bool {
-        let was_due = self.timers.fire(now, at_most);
-        // A due timeout has a due timer. At the end of the clock, the timers do not tell.
-        if was_due || now == u64::MAX {
-            let due = self.timeouts.take_due(&self.timers, now, at_most);
-            due.into_iter().map(WakeOnDrop::new).for_each(drop);
+        // A due timeout has a due timer.
+        if self.timers.next() > now {
+            return false;
         }
-        was_due
+        // Timeouts go first, so that no timer hands a key to a request that has timed out.
+        let fired = self.fire_timeouts(now, at_most);
+        self.timers.fire(now, at_most);
+        // The timer of a stripe may just have fired, and only a visit sets it again.
+        self.fire_timeouts(now, at_most.saturating_sub(fired));
+        // At the end of the clock, a missing timer looks due.
+        now < u64::MAX
+    }
+
+    /// Returns how many wakers it has run.
+    fn fire_timeouts(&self, now: u64, at_most: usize) -> usize {
+        let postpone_to = self.withdrawals.postponed_to(now);
+        let due = self.timeouts.take_due(&self.timers, now, at_most, postpone_to);
+        let count = due.len();
+        due.into_iter().map(WakeOnDrop::new).for_each(drop);
+        count
     }
 
     /// Runs one round of the sweeper, as [`Job::run`]. The round ends with [`plan_sleep`](Self::plan_sleep).

@@ -23,12 +23,13 @@ pub(crate) mod sweeper;
 mod timeout;
 mod timer;
 mod unswept;
+mod withdrawals;
 
 pub(crate) use base::{NOT_GRANTING, Timebase};
 pub(crate) use driver::TimeDriver;
 pub(crate) use sleep::Sleep;
 pub(crate) use standalone::standalone;
 pub(crate) use stripes::Entry as TimeoutEntry;
-pub(crate) use timeout::Timeout;
+pub(crate) use timeout::{Timeout, TimeoutAt};
 pub(crate) use timer::{Reading, Timer};
 pub(crate) use unswept::UnsweptTimeouts;

@@ -12,6 +12,7 @@
 //! | [`remove`](Pending::remove) | nothing, so they may become stale | constant time |
 //! | [`advance`](Pending::advance), [`correct`](Pending::correct) | follows the lowest one to its page, and makes it exact | a scan of one page and one path |
 
+use core::mem;
 use core::task::Waker;
 
 use crate::collections::shrink::Shrink;
@@ -28,10 +29,26 @@ type Rank = u128;
 /// The bound of a page without a waker.
 const NEVER: Rank = Rank::MAX;
 
+/// What a timeout wakes.
+pub(super) struct Wakers {
+    pub(super) task: Waker,
+    /// Takes the request out of its queue: see [`withdrawals`](super::withdrawals).
+    pub(super) withdrawal: Option<Waker>,
+}
+
+impl From<Waker> for Wakers {
+    #[inline]
+    fn from(task: Waker) -> Self {
+        Self { task, withdrawal: None }
+    }
+}
+
 struct Slot {
+    /// Has a later tick once the withdrawal is postponed.
     rank: Rank,
+    tick: u64,
     /// `None` if the slot is vacant, or its timeout has fired.
-    waker: Option<Waker>,
+    waker: Option<Wakers>,
 }
 
 type Slots = Box<[Slot; PAGE]>;
@@ -48,19 +65,28 @@ struct Page {
 }
 
 impl Page {
-    /// Takes the waker of a rank, if that is still here. Makes `own_bound` exact.
-    fn take(&mut self, rank: Rank) -> Option<Waker> {
+    /// Takes the wakers of a rank, if that is still here. Makes `own_bound` exact.
+    ///
+    /// With `postpone_to`, a withdrawal stays, and is due at that tick. Returns whether one has stayed, too.
+    fn take(&mut self, rank: Rank, postpone_to: Option<u64>) -> Option<(Wakers, bool)> {
         self.own_bound = NEVER;
         let slots = self.slots.as_deref_mut()?;
-        let mut waker = None;
+        let mut taken = None;
         for slot in slots {
-            if slot.rank == rank {
-                waker = slot.waker.take();
-            } else if slot.rank < self.own_bound && slot.waker.is_some() {
+            if slot.rank == rank
+                && let Some(mut wakers) = slot.waker.take()
+            {
+                if let Some(tick) = postpone_to {
+                    slot.rank = Rank::from(tick) << 64 | Rank::from(rank as u64);
+                    slot.waker = wakers.withdrawal.take().map(Wakers::from);
+                }
+                taken = Some((wakers, slot.waker.is_some()));
+            }
+            if slot.rank < self.own_bound && slot.waker.is_some() {
                 self.own_bound = slot.rank;
             }
         }
-        waker
+        taken
     }
 }
 
@@ -97,12 +123,12 @@ impl Pending {
     /// Returns the tick of a timeout, even if it has fired.
     pub(super) fn tick(&self, position: usize) -> u64 {
         let Some(slots) = &self.pages[position / PAGE].slots else { freed() };
-        (slots[position % PAGE].rank >> 64) as u64
+        slots[position % PAGE].tick
     }
 
     /// Adds a timeout, and returns its position.
     #[inline]
-    pub(super) fn insert(&mut self, tick: u64, waker: Waker) -> usize {
+    pub(super) fn insert(&mut self, tick: u64, waker: Wakers) -> usize {
         self.len += 1;
         self.arrivals += 1;
         let rank = Rank::from(tick) << 64 | Rank::from(self.arrivals);
@@ -115,7 +141,8 @@ impl Pending {
         let page = &mut self.pages[number];
         let Some(slots) = &mut page.slots else { freed() };
         let offset = page.occupied.trailing_ones() as usize % PAGE;
-        slots[offset] = Slot { rank, waker: Some(waker) };
+        // A vacant slot has no waker to drop.
+        mem::forget(mem::replace(&mut slots[offset], Slot { rank, tick, waker: Some(waker) }));
         page.occupied |= 1 << offset;
         if page.occupied == u32::MAX {
             self.full[number / WORD] |= 1 << (number % WORD);
@@ -150,14 +177,14 @@ impl Pending {
             self.full.push(0);
         }
         self.pages[number].slots = match self.spare.take() {
-            None => Some(Box::new([const { Slot { rank: NEVER, waker: None } }; PAGE])),
+            None => Some(Box::new([const { Slot { rank: NEVER, tick: 0, waker: None } }; PAGE])),
             spare => spare,
         };
     }
 
     /// Removes a timeout. Returns its waker, unless it has fired.
     #[inline]
-    pub(super) fn remove(&mut self, position: usize) -> Option<Waker> {
+    pub(super) fn remove(&mut self, position: usize) -> Option<Wakers> {
         let number = position / PAGE;
         let page = &mut self.pages[number];
         let Some(slots) = &mut page.slots else { freed() };
@@ -186,14 +213,15 @@ impl Pending {
     }
 
     /// Moves past the bound that [`next_tick`](Self::next_tick) has returned. Returns the waker of its timeout, or `None`
-    /// if the bound was stale. The timeout keeps its position.
-    pub(super) fn advance(&mut self) -> Option<Waker> {
+    /// if the bound was stale. The timeout keeps its position, and with `postpone_to` its withdrawal, which is due then.
+    pub(super) fn advance(&mut self, postpone_to: Option<u64>) -> Option<Wakers> {
         let lowest = self.tree_bound(0);
         let number = self.page_of(lowest);
-        let waker = self.pages[number].take(lowest);
-        self.len -= usize::from(waker.is_some());
+        let taken = self.pages[number].take(lowest, postpone_to);
         self.update_path(number);
-        waker
+        let (wakers, has_stayed) = taken?;
+        self.len -= usize::from(!has_stayed);
+        Some(wakers)
     }
 
     /// Raises the lowest bound if it is stale, and returns whether it was. Otherwise `next_tick` is exact.
@@ -204,7 +232,7 @@ impl Pending {
         let lowest = self.tree_bound(0);
         let number = self.page_of(lowest);
         // No timeout has this rank, so it takes no waker.
-        self.pages[number].take(NEVER);
+        self.pages[number].take(NEVER, None);
         self.update_path(number);
         self.tree_bound(0) != lowest
     }
@@ -288,7 +316,8 @@ mod tests {
                     let span = [3, 100, 100_000][random.usize(..3)];
                     let key = (now + random.u64(..span), step);
                     let wake = wake.clone();
-                    let position = pending.insert(key.0, waker_fn(move || wake.send(key).unwrap()));
+                    let waker = waker_fn(move || wake.send(key).unwrap());
+                    let position = pending.insert(key.0, waker.into());
                     model.insert(key, position);
                     live.push((key, position));
                 } else if !live.is_empty() {
@@ -303,7 +332,7 @@ mod tests {
                     let span = if random.u32(..20) == 0 { 30_000 } else { 20 };
                     now += random.u64(..span);
                     while pending.next_tick().is_some_and(|tick| tick <= now) {
-                        pending.advance().into_iter().for_each(Waker::wake);
+                        pending.advance(None).into_iter().for_each(|it| it.task.wake());
                     }
                     let later = model.split_off(&(now + 1, 0));
                     assert!(woken.try_iter().eq(model.into_keys()), "seed {seed}, step {step}");
@@ -323,14 +352,14 @@ mod tests {
     #[test]
     fn the_pages_of_a_burst_are_freed_while_its_last_timeout_stays() {
         let mut pending = Pending::default();
-        let insert = |tick| pending.insert(tick, Waker::noop().clone());
+        let insert = |tick| pending.insert(tick, Waker::noop().clone().into());
         let mut positions = Vec::from_iter((0..100_000).map(insert));
         let last = positions.pop().unwrap();
         for position in positions {
             pending.remove(position);
         }
         assert_eq!(allocated_pages(&pending), KEPT_PAGES + 1);
-        assert_eq!(pending.insert(0, Waker::noop().clone()), 0);
+        assert_eq!(pending.insert(0, Waker::noop().clone().into()), 0);
         pending.remove(last);
         assert_eq!(pending.pages.len(), KEPT_PAGES);
         assert!(pending.pages.capacity() <= 4 * KEPT_PAGES);

@@ -129,12 +129,12 @@ impl Timers {
         }
         // Relaxed: only the sweeper raises it, and `next` has read it.
         let is_due = || standing_tick(self.standing.0.load(Ordering::Relaxed)) <= now;
-        if let Some(waker) = self.standing.1.get().filter(|_| is_due()) {
+        let standing = self.standing.1.get().filter(|_| is_due());
+        if standing.is_some() {
             // Relaxed: the fence follows.
             self.standing.0.store(u64::MAX, Ordering::Relaxed);
             // SeqCst: pairs with the load in `fire_standing_by`.
             fence(Ordering::SeqCst);
-            drop(WakeOnDrop::new(waker.clone()));
         }
         let mut wakers = self.wakers.lock();
         let mut due = iter::from_fn(|| wakers.pop_due(now)).take(at_most);
@@ -145,6 +145,8 @@ impl Timers {
         drop(wakers);
         drop(first.map(WakeOnDrop::new));
         others.into_iter().map(WakeOnDrop::new).for_each(drop);
+        // Last, so that a queue has withdrawn the waiters that have timed out before a scan hands their key over.
+        drop(standing.cloned().map(WakeOnDrop::new));
         // At the end of the clock, a missing timer looks due.
         now < u64::MAX
     }

@@ -5,7 +5,7 @@
 //!
 //! 1. A task adds an [`Entry`] to its thread's stripe. It sets the timer only if that would be too late.
 //! 2. Dropping the entry, on any thread, cancels it. The timer stays, and so serves the next timeouts.
-//! 3. The timer wakes nothing. It only causes a sweep, which [visits](Stripes::take_due) the stripes after the timers. That
+//! 3. The timer wakes nothing. It only causes a sweep, which [visits](Stripes::take_due) the stripes. That
 //!    wakes the tasks whose ticks have come, and sets the timer again for the rest.
 //!
 //! Each step holds the stripe's lock, and takes that of the timers inside it. Wakers are cloned, woken and dropped outside
@@ -14,7 +14,7 @@
 use core::mem::{self, ManuallyDrop};
 use core::task::Waker;
 
-use super::pending::Pending;
+use super::pending::{Pending, Wakers};
 use super::queue::{TimerId, Timers};
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::Arc;
@@ -48,11 +48,19 @@ impl Stripes {
         &self.0.get_or_init(new_array)[number % STRIPES]
     }
 
-    /// Visits the stripes, after one of the `timers` has fired. Returns the wakers of the timeouts that are due, each
+    /// Visits the stripes, as one of the `timers` is due or has fired. Returns the wakers of the timeouts that are due, each
     /// stripe's earliest first. Beyond `at_most`, a timer stays due for them.
-    pub(super) fn take_due(&self, timers: &Timers, now: u64, mut at_most: usize) -> Vec<Waker> {
-        let mut due = Vec::new();
-        let Some(stripes) = self.0.get() else { return due };
+    ///
+    /// Their withdrawals come before them, unless they are postponed to a tick.
+    pub(super) fn take_due(
+        &self,
+        timers: &Timers,
+        now: u64,
+        mut at_most: usize,
+        postpone_to: Option<u64>,
+    ) -> Vec<Waker> {
+        let mut due = Due { postpone_to, withdrawals: Vec::new(), tasks: Vec::new() };
+        let Some(stripes) = self.0.get() else { return due.tasks };
         // 1. Find the stripes whose timers have fired, or are due.
         let mut selected = [None; STRIPES];
         let mut count = 0;
@@ -72,8 +80,18 @@ impl Stripes {
                 at_most -= stripe.state.lock().visit(timers, now, share, &mut due);
             }
         }
-        due
+        // 3. Withdraw the latest first, so that a request that has an offer does not pass it to one that is due too.
+        due.withdrawals.reverse();
+        due.withdrawals.append(&mut due.tasks);
+        due.withdrawals
     }
+}
+
+/// The wakers that a visit of the stripes collects.
+struct Due {
+    postpone_to: Option<u64>,
+    withdrawals: Vec<Waker>,
+    tasks: Vec<Waker>,
 }
 
 impl Drop for Stripes {
@@ -102,13 +120,16 @@ struct State {
 }
 
 impl State {
-    /// Adds the wakers of due timeouts to `due`. Returns how many steps it has taken, each of which adds at most one.
-    fn visit(&mut self, timers: &Timers, now: u64, at_most: usize, due: &mut Vec<Waker>) -> usize {
+    /// Adds the wakers of due timeouts to `due`. Returns how many steps it has taken, each of which fires at most one.
+    fn visit(&mut self, timers: &Timers, now: u64, at_most: usize, due: &mut Due) -> usize {
         let mut steps = 0;
         while steps < at_most && matches!(self.pending.next_tick(), Some(tick) if tick <= now) {
             steps += 1;
-            if let Some(waker) = self.pending.advance() {
-                due.push(waker);
+            if let Some(Wakers { task, withdrawal }) = self.pending.advance(due.postpone_to) {
+                due.tasks.push(task);
+                if let Some(withdrawal) = withdrawal {
+                    due.withdrawals.push(withdrawal);
+                }
             }
         }
         // Otherwise each stale bound would cause a sweep of its own.
@@ -178,11 +199,11 @@ impl Entry {
         stripe: &Arc<Stripe>,
         timers: &Timers,
         tick: u64,
-        waker: Waker,
+        waker: impl Into<Wakers>,
         on_timer: &dyn Fn(),
     ) -> Self {
         let mut state = stripe.state.lock();
-        let position = state.pending.insert(tick, waker);
+        let position = state.pending.insert(tick, waker.into());
         if !state.fires_by(tick) {
             state.set_timer(timers, Some(tick));
             // Under the lock, as the next timeout of the stripe relies on this timer.
@@ -274,7 +295,7 @@ mod tests {
             let _backlog = Vec::from_iter((0..1_000).map(|_| add(busy, Waker::noop().clone())));
             let (wake, woken) = mpsc::channel();
             let _single = add(1 - busy, waker_fn(move || wake.send(()).unwrap()));
-            stripes.take_due(&timers, 10, 100).into_iter().for_each(Waker::wake);
+            stripes.take_due(&timers, 10, 100, None).into_iter().for_each(Waker::wake);
             assert!(woken.try_recv().is_ok());
         }
     }
@@ -286,7 +307,7 @@ mod tests {
         let mut entries = Vec::from_iter((1..=1_000).map(add));
         let _last = entries.pop();
         drop(entries);
-        assert!(stripes.take_due(&timers, 1, 2_048).is_empty());
+        assert!(stripes.take_due(&timers, 1, 2_048, None).is_empty());
         assert_eq!(timers.next(), 1_000);
     }
 
@@ -297,7 +318,7 @@ mod tests {
             let add = |_| Entry::new(&stripe, &timers, 10, Waker::noop().clone(), &|| ());
             let mut entries = Vec::from_iter((0..2_000).map(add));
             entries.retain(|_| !is_cancelled);
-            stripes.take_due(&timers, 10, usize::MAX);
+            stripes.take_due(&timers, 10, usize::MAX, None);
             drop(entries);
             assert_eq!(stripe.state.lock().pending.page_count(), 0);
         }
@@ -330,7 +351,7 @@ mod tests {
                 now += random.u64(..100);
                 while timers.fire(now, usize::MAX) {
                     let at_most = random.usize(1..8);
-                    stripes.take_due(&timers, now, at_most).into_iter().for_each(Waker::wake);
+                    stripes.take_due(&timers, now, at_most, None).into_iter().for_each(Waker::wake);
                     let ids = Vec::from_iter(woken.try_iter());
                     assert!(ids.len() <= at_most);
                     for id in ids {

@@ -1,11 +1,12 @@
 //! The timeout of a request that can be awaited in a task or waited for in a thread.
 
 use core::num::NonZeroU64;
-use core::task::{Context, Poll};
+use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 use std::time::Instant;
 
 use super::base::Timebase;
+use super::pending::Wakers;
 use super::stripes::{Entry, Stripe};
 use crate::clock::TickRate;
 use crate::sync::std_arc::Arc;
@@ -70,28 +71,54 @@ impl Timeout {
         })
     }
 
+    /// Returns whether a task has waited for its limit. A task whose request was withdrawn calls this too, as that
+    /// [records](super::withdrawals) how late it is.
+    #[cold]
+    pub(crate) fn check(&mut self, time: &dyn Timebase) -> bool {
+        let started = self.is_running().then(|| self.start(time.rate(), || 0));
+        started.flatten().is_some_and(|tick| time.driver().has_timed_out(tick, time.now()))
+    }
+
     /// Returns `Ready` once the limit has passed since the start, which is the first call at the latest.
     #[inline]
     pub(crate) fn poll(&mut self, time: &Arc<dyn Timebase>, cx: &mut Context<'_>) -> Poll<()> {
+        self.poll_queued(time, cx, || None)
+    }
+
+    /// Like [`poll`](Self::poll), for a request in a queue. `withdrawal` makes a waker that
+    /// [takes it out](super::withdrawals) of there.
+    #[inline]
+    pub(crate) fn poll_queued(
+        &mut self,
+        time: &Arc<dyn Timebase>,
+        cx: &mut Context<'_>,
+        withdrawal: impl FnOnce() -> Option<Waker>,
+    ) -> Poll<()> {
         match self.limit {
             None => Poll::Pending,
             Some(Duration::ZERO) => Poll::Ready(()),
-            Some(_) => self.poll_timer(time, cx),
+            Some(_) => self.poll_timer(time, cx, withdrawal()),
         }
     }
 
-    fn poll_timer(&mut self, time: &Arc<dyn Timebase>, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll_timer(
+        &mut self,
+        time: &Arc<dyn Timebase>,
+        cx: &mut Context<'_>,
+        withdrawal: Option<Waker>,
+    ) -> Poll<()> {
         let driver = time.driver();
         let now = time.now();
         let Some(tick) = self.start(driver.rate, || now) else { return Poll::Pending };
-        if now < tick {
+        if !driver.has_timed_out(tick, now) {
             if !driver.sweeper.is_started() {
                 // If the system refuses to start the thread, the next request for a lease reports that.
                 let _ = time.clone().start_sweeper();
             }
             // Each poll replaces the entry, as the task may have another waker.
             let stripe = driver.timeouts.own().get_or_init(|| new_stripe(time));
-            let entry = Entry::new(stripe, &driver.timers, tick, cx.waker().clone(), &|| ());
+            let wakers = Wakers { task: cx.waker().clone(), withdrawal };
+            let entry = Entry::new(stripe, &driver.timers, tick, wakers, &|| ());
             self.stage = Stage::Set(entry);
             // Another thread may have advanced a manual clock and swept just before the entry was added.
             if driver.is_system_time || time.now() < tick {
@@ -100,6 +127,29 @@ impl Timeout {
         }
         self.stage = Stage::Unset(NonZeroU64::new(tick));
         Poll::Ready(())
+    }
+}
+
+/// When a task's request times out that consists of several others. Each of those gets the rest as its own timeout, so that
+/// its queue can withdraw it.
+#[derive(Clone, Copy)]
+pub(crate) struct TimeoutAt(u64);
+
+impl TimeoutAt {
+    /// Starts a timeout, unless it is zero.
+    pub(crate) fn start(time: &dyn Timebase, limit: Option<Duration>) -> Option<Self> {
+        let limit = limit.filter(|limit| !limit.is_zero())?;
+        Some(Self(time.now().saturating_add(time.rate().ticks_floor(limit))))
+    }
+
+    /// Returns the first tick after it.
+    pub(crate) fn tick(self) -> u64 {
+        self.0.saturating_add(1)
+    }
+
+    /// Returns the rest. That is never zero, as such a request would not queue.
+    pub(crate) fn rest(self, time: &dyn Timebase) -> Duration {
+        time.rate().duration_ceil(self.0.saturating_sub(time.now())).max(Duration::from_nanos(1))
     }
 }
 

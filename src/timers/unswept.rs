@@ -48,7 +48,7 @@ impl UnsweptTimeouts {
         if !self.timers.fire(now, usize::MAX) {
             return Vec::new();
         }
-        self.stripes.take_due(&self.timers, now, TIMEOUTS_PER_TURN)
+        self.stripes.take_due(&self.timers, now, TIMEOUTS_PER_TURN, None)
     }
 
     /// Returns the tick by which the owner must call [`take_due`](Self::take_due), if it has other work at `latest`.

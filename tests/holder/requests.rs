@@ -84,7 +84,8 @@ fn a_lease_that_is_granted_at_the_very_end_is_returned() {
     let lease = world.acquire("ann", 1);
     let mut wait = Task::waiting(world.holder("bob").acquire(1).timeout(TERM / 2));
     drop(lease);
-    world.pass(TERM); // Granted, and the time is over.
+    world.sweep();
+    world.clock.advance(TERM); // Granted, and the time is over, but no sweep has withdrawn it.
     assert!(wait.run().unwrap().is_ok());
 }
 

@@ -76,6 +76,8 @@ struct Entry<'a> {
 struct Model<'a> {
     /// In the order of arrival.
     entries: Vec<Entry<'a>>,
+    /// The requests that have timed out in the last tick. They have left their queues without a poll.
+    withdrawn: Vec<Entry<'a>>,
     tokens: [u64; 3 * KEYS as usize],
     now: u32,
     /// The key of each report that is due, and whether it is for a release.
@@ -156,6 +158,10 @@ impl<'a> Model<'a> {
 
     fn tick(&mut self) {
         self.now += 1;
+        let has_timed_out = |it: &mut Entry<'_>| {
+            it.held.is_none() && it.ask.timeout.is_some_and(|limit| self.now >= it.since + limit)
+        };
+        self.withdrawn.extend(self.entries.extract_if(.., has_timed_out));
         self.reports.extend(self.resumed.drain(..).map(|key| (key, true)));
         for at in 0..self.entries.len() {
             let (has_turn, entry) = (self.has_turn(at), &mut self.entries[at]);
@@ -211,6 +217,9 @@ fn the_locks_agree_with_the_model() {
             found.sort_unstable();
             model.reports.sort_unstable();
             assert_eq!(found, std::mem::take(&mut model.reports));
+            for mut entry in model.withdrawn.drain(..) {
+                assert_eq!(entry.task.run().map(Result::err), Some(Some(LockError::TimedOut)));
+            }
         }
     });
 }

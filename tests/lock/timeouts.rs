@@ -113,16 +113,26 @@ fn a_cancelled_timeout_is_not_scheduled_beside_a_later_one_on_a_manual_clock() {
 }
 
 #[test]
-fn a_timeout_fires_again_after_the_clock_has_stepped_back() {
+fn a_request_stays_timed_out_after_the_clock_has_stepped_back() {
     let time = Time::new();
     let lock = lock_on(&time);
     let _held = lock.lock(1).wait();
     let mut task = Task::waiting(lock.lock(1).timeout(SECOND));
     time.jump(2 * SECOND);
     time.clock.step_back(2 * SECOND);
+    assert_eq!(task.run().unwrap().unwrap_err(), LockError::TimedOut);
+}
+
+#[test]
+fn a_timeout_outside_a_queue_fires_again_after_the_clock_has_stepped_back() {
+    let time = Time::new();
+    let registry = leasehold::registry::Registry::<u64, ()>::from(time.leases.clone());
+    let mut task = Task::waiting(registry.find(1).timeout(SECOND));
+    time.jump(2 * SECOND);
+    time.clock.step_back(2 * SECOND);
     assert!(task.is_woken() && task.run().is_none());
     time.jump(2 * SECOND);
-    assert_eq!(task.run().unwrap().unwrap_err(), LockError::TimedOut);
+    assert!(task.run().unwrap().is_err());
 }
 
 /// Sets and cancels a timeout whenever it is woken or dropped.

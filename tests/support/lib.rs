@@ -20,6 +20,7 @@ pub mod panics;
 pub mod pausing;
 pub mod process;
 pub mod schedules;
+pub mod stalls;
 pub mod table;
 pub mod threads;
 pub mod tiers;

@@ -388,6 +388,9 @@ impl<'a> Run<'a> {
     }
 
     fn advance(&mut self, time: u64, sweeps: bool) {
+        while let Some(id) = self.model.tied_offer() {
+            self.poll(id);
+        }
         // Without waiters, the next request must find an expiry by itself.
         let sweeps = sweeps || !self.pending.is_empty();
         self.clock.advance(ticks(time));

@@ -1,8 +1,11 @@
 //! What `Leases` must do, as one list of requests in the order of their arrival. Times are ticks.
 
+use std::collections::BTreeMap;
+
 use leasehold::Cause;
 
 use super::input::Kind;
+use crate::support::stalls;
 
 pub(super) const PERMITS: usize = 2;
 
@@ -18,6 +21,8 @@ pub(super) enum Stage {
     /// Granted, but the request has not been polled since.
     HandedOver,
     Held,
+    /// It had not answered a probe when its turn came.
+    Skipped,
     /// Failed or cancelled without a lease.
     Rejected,
 }
@@ -31,6 +36,8 @@ pub(super) struct Request {
     pub(super) stage: Stage,
     /// Its place in the queue: lower numbers are served first.
     arrival: u64,
+    /// When it is skipped, if it has a probe to answer.
+    due: Option<u64>,
     term: u64,
     pub(super) margin: u64,
     /// The tick at which the lease ends for its holder.
@@ -39,6 +46,21 @@ pub(super) struct Request {
     pub(super) excludes: bool,
     pub(super) is_revoked: bool,
     pub(super) ended: Option<Cause>,
+}
+
+impl Request {
+    fn queue(&self) -> (u8, usize) {
+        (self.key, self.kind.resource())
+    }
+
+    fn granted(&self) -> u64 {
+        self.term + 2 * self.margin
+    }
+
+    /// Returns the last tick at which it keeps others out.
+    fn deadline(&self) -> u64 {
+        self.until + self.margin
+    }
 }
 
 impl Kind {
@@ -59,6 +81,8 @@ pub(super) struct Model {
     pub(super) requests: Vec<Request>,
     pub(super) is_closed: bool,
     arrivals: u64,
+    /// When each queue has begun, probed or had an answer.
+    active_at: BTreeMap<(u8, usize), u64>,
 }
 
 impl Model {
@@ -103,15 +127,51 @@ impl Model {
         (it.until, it.is_revoked, it.ended) = (self.now + it.term + it.margin, false, None);
     }
 
-    /// Hands each resource to the front of its queue while there is room.
-    fn serve(&mut self) {
-        for id in self.select(|it| it.stage == Stage::Queued) {
-            let Request { key, kind, .. } = self.requests[id];
-            while let Some(&first) = self.queue(key, kind).first().filter(|&&it| self.has_room(it))
-            {
-                self.grant(first, Stage::HandedOver);
+    /// Hands a resource that a request has left to the front of its queue, while there is room.
+    fn serve(&mut self, left: usize) {
+        let Request { key, kind, .. } = self.requests[left];
+        while let Some(&first) = self.queue(key, kind).first() {
+            let it = &self.requests[first];
+            let Some(offer) = stalls::offer(it.due, self.now, it.granted()) else {
+                // A plain lease skips waiters only when it is handed over.
+                if kind.resource() == 0 && !self.has_room(first) {
+                    break;
+                }
+                self.requests[first].stage = Stage::Skipped;
+                continue;
+            };
+            if !self.has_room(first) {
+                break;
+            }
+            self.grant(first, Stage::HandedOver);
+            let it = &mut self.requests[first];
+            it.until = self.now + offer - it.margin;
+            it.ended = (it.until <= self.now).then_some(Cause::Expired);
+        }
+    }
+
+    /// Probes the waiters behind a request that has missed its offer.
+    fn probe(&mut self, heir: usize) {
+        let heir = self.requests[heir].clone();
+        let active_at = self.active_at.entry(heir.queue()).or_default();
+        if stalls::may_probe(*active_at, self.now, heir.granted()) {
+            *active_at = self.now;
+            for id in self.queue(heir.key, heir.kind) {
+                let it = &mut self.requests[id];
+                it.due = stalls::due(it.due, self.now, it.granted());
             }
         }
+    }
+
+    /// Returns an offer that would expire together with another lease on its resource, in no defined order.
+    pub(super) fn tied_offer(&self) -> Option<usize> {
+        let offers = self.select(|it| it.excludes && it.stage == Stage::HandedOver);
+        offers.into_iter().find(|&id| {
+            let it = &self.requests[id];
+            let is_tied =
+                |&other: &usize| other != id && self.requests[other].deadline() == it.deadline();
+            self.excluding(it.key, it.kind).iter().any(is_tied)
+        })
     }
 
     /// Adds a request and polls it once.
@@ -128,6 +188,7 @@ impl Model {
             holder,
             stage: Stage::Rejected,
             arrival: 0,
+            due: None,
             term,
             margin: holder.map_or(0, |_| term / 8),
             until: 0,
@@ -155,6 +216,10 @@ impl Model {
         } else if self.queue(key, kind).is_empty() && self.has_room(id) {
             self.grant(id, Stage::Held);
         } else if queues {
+            if self.queue(key, kind).is_empty() {
+                self.active_at.insert(self.requests[id].queue(), self.now);
+            }
+            self.requests[id].due = None;
             self.arrivals += 1;
             (self.requests[id].stage, self.requests[id].arrival) = (Stage::Queued, self.arrivals);
         }
@@ -170,6 +235,11 @@ impl Model {
             Request { stage: Stage::HandedOver, .. } => {
                 self.release(id);
                 self.ask(id, true);
+            }
+            Request { stage: Stage::Skipped, .. } => self.ask(id, true),
+            Request { stage: Stage::Queued, due: Some(_), .. } => {
+                self.requests[id].due = None;
+                self.active_at.insert(self.requests[id].queue(), self.now);
             }
             _ => {}
         }
@@ -195,8 +265,12 @@ impl Model {
 
     /// Drops a lease or a request.
     pub(super) fn release(&mut self, id: usize) {
+        let it = &self.requests[id];
+        let had_place = it.excludes || it.stage == Stage::Queued;
         self.end(id, Cause::Released);
-        self.serve();
+        if had_place {
+            self.serve(id);
+        }
     }
 
     pub(super) fn revoke(&mut self, id: usize, grace: u64) {
@@ -211,10 +285,14 @@ impl Model {
     pub(super) fn end_holder(&mut self, holder: usize) {
         self.holders[holder].is_ended = true;
         let is_open = |it: &Request| it.stage != Stage::Held || it.ended.is_none();
-        for id in self.select(|it| it.holder == Some(holder) && is_open(it)) {
+        let ended = self.select(|it| it.holder == Some(holder) && is_open(it));
+        let had_place = self.select(|it| it.excludes || it.stage == Stage::Queued);
+        for &id in &ended {
             self.end(id, Cause::HolderEnded);
         }
-        self.serve();
+        for id in ended.into_iter().filter(|id| had_place.contains(id)) {
+            self.serve(id);
+        }
     }
 
     pub(super) fn close(&mut self) {
@@ -228,8 +306,15 @@ impl Model {
         self.now += ticks;
         for it in self.requests.iter_mut().filter(|it| it.excludes && it.until <= self.now) {
             it.ended.get_or_insert(if it.is_revoked { Cause::Revoked } else { Cause::Expired });
-            it.excludes = self.now <= it.until + it.margin;
         }
-        self.serve();
+        let mut expired = self.select(|it| it.excludes && it.deadline() < self.now);
+        expired.sort_by_key(|&id| self.requests[id].deadline());
+        for id in expired {
+            if self.requests[id].stage == Stage::HandedOver {
+                self.probe(id);
+            }
+            self.requests[id].excludes = false;
+            self.serve(id);
+        }
     }
 }

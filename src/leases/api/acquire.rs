@@ -95,6 +95,8 @@ pub struct Acquire<K: Key = String> {
     queues: bool,
     takes_over: bool,
     backoff: Backoff,
+    /// Whether it has had a place in a queue, so that asking means asking again.
+    has_queued: bool,
 }
 
 /// What a request owns between polls.
@@ -199,6 +201,7 @@ impl<K: Key> Acquire<K> {
             queues: true,
             takes_over,
             backoff,
+            has_queued: false,
         }
     }
 
@@ -253,9 +256,11 @@ impl<K: Key> Acquire<K> {
 
     /// Sets the timeout, counted from the first poll. Default: no limit.
     ///
-    /// With zero, the request never queues. If the grant races with the timeout, the lease is returned. No runtime
-    /// timer is needed: an awaited request uses the clock of the leases, and [`wait`](Self::wait) uses the system
-    /// clock.
+    /// With zero, the request never queues. An awaited request leaves the queue at its timeout even if its task does not
+    /// run, and a key that was offered to it goes to the next waiter. If the grant races with the timeout, the lease is returned.
+    ///
+    /// No runtime timer is needed: an awaited request uses the clock of the leases, and [`wait`](Self::wait) uses the
+    /// system clock.
     pub fn timeout(mut self, limit: Duration) -> Self {
         self.timeout.limit = Some(limit);
         self
@@ -384,6 +389,13 @@ impl<K: Key> Acquire<K> {
     #[inline(always)]
     pub(crate) fn set_backoff(&mut self, backoff: Backoff) {
         self.backoff = backoff;
+    }
+
+    /// Returns a waker that takes the request out of its queue, for a caller with a timeout of its own. The request then fails
+    /// with `TimedOut`.
+    #[inline]
+    pub(crate) fn withdrawal(&self) -> Option<Waker> {
+        if let Stage::Sent(tenure) = &*self.stage { Some(tenure.withdrawal()) } else { None }
     }
 
     /// Like [`wait`](Self::wait). If the fast path fails, `remaining` returns what is left of the timeout.
@@ -553,6 +565,7 @@ impl<K: Key> Acquire<K> {
     /// Enters `Sent` with a request that has just queued behind an indexed lease.
     #[cfg_attr(not(debug_assertions), inline(always))]
     fn sent_to_queue(&mut self, tenure: Tenure<K>) -> Dispatched<K> {
+        self.has_queued = true;
         let tenure = self.stage.set_sent(tenure);
         // A thread that ended the holder or closed the leases until now could not find the request.
         if let Err(error) = tenure.admit() {
@@ -655,7 +668,9 @@ impl<K: Key> Acquire<K> {
         if self.timeout.is_zero() {
             return Poll::Pending;
         }
-        self.timeout.poll(&self.stage.sent().holder.leases.time, cx).map(|()| self.give_up())
+        let tenure = self.stage.sent();
+        let time = &tenure.holder.leases.time;
+        self.timeout.poll_queued(time, cx, || Some(tenure.withdrawal())).map(|()| self.give_up())
     }
 
     /// Asks for the resource, or finds out whether it is this request's turn.
@@ -673,10 +688,21 @@ impl<K: Key> Acquire<K> {
             // SAFETY: this is the request's future.
             let place = match unsafe { tenure.take_place() } {
                 Ok(place) => place,
-                Err(error) => return Poll::Ready(self.fail(error)),
+                Err(error) => {
+                    // It may have been withdrawn.
+                    self.timeout.check(tenure.holder.time());
+                    return Poll::Ready(self.fail(error));
+                }
             };
             #[cfg(feature = "tracing")]
             let is_new = place.is_none();
+            if place.is_none() && self.has_queued {
+                // It has lost its turn. It asks again while it has time, however long the queue has become.
+                if self.timeout.check(tenure.holder.time()) {
+                    return Poll::Ready(self.fail(AcquireError::TimedOut));
+                }
+                self.max_waiters = MaxWaiters::UNBOUNDED;
+            }
 
             // 2. Call the backend. If that panics, the guard leaves the queue.
             let on_panic = OnDrop(|| {
@@ -696,6 +722,7 @@ impl<K: Key> Acquire<K> {
                 Ok(Turn::Waits(place)) => {
                     // SAFETY: `take_place` found the request neither queued nor dismissed.
                     if unsafe { tenure.queue(place) } {
+                        self.has_queued = true;
                         #[cfg(feature = "tracing")]
                         if is_new {
                             trace::deadlock(tenure);
@@ -763,6 +790,9 @@ impl<K: Key> Acquire<K> {
     fn take_held(&mut self, is_fresh: bool) -> Lease<K> {
         // First: the report clones the key, and if that panics, the lease is released.
         let mut lease = Lease::new(self.stage.take_sent().expect("it was granted to this request"));
+        if !is_fresh {
+            lease.tenure().begin_now_if_late();
+        }
         if lease.tenure().state().is_reported() {
             lease.tenure().report_grant();
         }

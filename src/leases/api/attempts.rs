@@ -25,6 +25,7 @@ use crate::leases::state::HolderState;
 use crate::sync::convoy::Backoff;
 use crate::sync::std_arc::Arc;
 use crate::table::waiting::queues::MaxWaiters;
+use crate::timers::TimeoutAt;
 
 /// A request without a timeout fails after so many consecutive attempts that lost a lease without ever waiting.
 const OVERRUNS_MAX: u32 = 16;
@@ -122,13 +123,16 @@ impl<K: Key> Plan<K> {
         start_with(
             holder,
             keys,
-            |key| self.ask(holder, key),
-            |keys, leases, next| self.into_rest(holder, keys, leases, next),
+            |key| self.ask(holder, key, || self.limit),
+            |keys, leases, next| {
+                let timeout = TimeoutAt::start(holder.time(), self.limit);
+                self.into_rest(holder, keys, leases, next, timeout)
+            },
         )
     }
 
     /// Returns a request that makes attempts until one ends without losing a lease. The first continues from `leases`
-    /// and `next`.
+    /// and `next`. Only a task has a `timeout`, as a thread measures its own.
     #[inline(never)]
     pub(super) fn into_rest(
         self,
@@ -136,6 +140,7 @@ impl<K: Key> Plan<K> {
         keys: KeyOrder<K>,
         mut leases: Vec<Lease<K>>,
         mut next: Option<Next<K>>,
+        timeout: Option<TimeoutAt>,
     ) -> BoxedRequest<Vec<Lease<K>>> {
         let holder = holder.clone();
         // An `async fn` would store its arguments twice, and a future of over 1 KiB is slower to allocate.
@@ -143,7 +148,8 @@ impl<K: Key> Plan<K> {
             let mut overruns = 0;
             while self.limit.is_some() || overruns < OVERRUNS_MAX {
                 let mut acquired = Acquired::new(&holder, mem::take(&mut leases));
-                if let Ok(granted) = self.attempt(&holder, &keys, &mut acquired, &mut next).await {
+                let attempt = self.attempt(&holder, &keys, &mut acquired, &mut next, timeout);
+                if let Ok(granted) = attempt.await {
                     let mut all = granted?;
                     keys.restore(&mut all);
                     // Last, so that the terms start now.
@@ -178,7 +184,9 @@ impl<K: Key> Plan<K> {
         keys: &KeyOrder<K>,
         acquired: &mut Acquired<'_, K>,
         next: &mut Option<Next<K>>,
+        timeout: Option<TimeoutAt>,
     ) -> Result<Granted<K>, Lost> {
+        let rest = || timeout.map(|it| it.rest(holder.time())).or(self.zero_timeout());
         let window_max = if self.other.is_none() { holder.backend().window() } else { 1 };
         let mut streak_start = 0;
         while let Some(key) = keys.get(acquired.len()) {
@@ -186,10 +194,11 @@ impl<K: Key> Plan<K> {
             let window = (done - streak_start).min(window_max).min(keys.len() - done);
             if window <= 1 {
                 // Only keys of this process come with `next`, and they have no window.
-                let granted = match next.take().map_or_else(|| self.ask(holder, key), Continue) {
-                    Break(granted) => granted,
-                    Continue(ref mut request) => acquired.wait_for(request).await?,
-                };
+                let granted =
+                    match next.take().map_or_else(|| self.ask(holder, key, rest), Continue) {
+                        Break(granted) => granted,
+                        Continue(ref mut request) => acquired.wait_for(request).await?,
+                    };
                 match granted {
                     Ok(lease) => acquired.push(lease)?,
                     Err(error) => return Ok(Err(error)),
@@ -217,23 +226,25 @@ impl<K: Key> Plan<K> {
         Ok(Ok(acquired.take()))
     }
 
-    /// Asks for one key, and queues for it if it is held.
+    /// Asks for one key, and queues for it if it is held. `timeout` returns what is left of the limit.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    fn ask(&self, holder: &Arc<HolderState<K>>, key: &K) -> Asked<K> {
+    fn ask(
+        &self,
+        holder: &Arc<HolderState<K>>,
+        key: &K,
+        timeout: impl FnOnce() -> Option<Duration>,
+    ) -> Asked<K> {
         match self.other {
-            Some(other) => (other.ask)(holder, key.clone(), self.key_timeout(), self.max_waiters),
-            None => self.ask_plain(holder, key, |it| self.limit_key(it)),
+            Some(other) => (other.ask)(holder, key.clone(), timeout(), self.max_waiters),
+            None => {
+                self.ask_plain(holder, key, |it| timeout().into_iter().fold(it, Acquire::timeout))
+            }
         }
     }
 
-    /// Returns the timeout for one key, which can only be zero. Any other is for all keys together.
-    fn key_timeout(&self) -> Option<Duration> {
+    /// Returns a thread's timeout for one key, which can only be zero. It measures any other for all keys together.
+    pub(super) fn zero_timeout(&self) -> Option<Duration> {
         self.limit.filter(Duration::is_zero)
-    }
-
-    /// Sets the timeout of the request for one key.
-    pub(super) fn limit_key(&self, request: Acquire<K>) -> Acquire<K> {
-        self.key_timeout().into_iter().fold(request, Acquire::timeout)
     }
 
     /// Asks for a plain lease. `configure` sets what the request does if the key is held.

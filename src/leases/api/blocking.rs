@@ -88,7 +88,10 @@ impl<K: Key> Plan<K> {
         until: Option<Instant>,
     ) -> Tried<K> {
         if !self.may_wait_outside(holder) {
-            let asked = Acquire::resume(start, |it| self.limit_key(it.bounded(self.max_waiters)));
+            let asked = Acquire::resume(start, |mut request| {
+                request.set_limits(self.zero_timeout(), self.max_waiters);
+                request
+            });
             return asked.map_continue(|request| Unserved { request, convoy_key: None });
         }
         // Nothing renews the earlier leases during a nap, and their age is checked only every `CLOCK_EVERY` keys. A spin
@@ -114,7 +117,7 @@ impl<K: Key> Plan<K> {
     ) -> Granted<K> {
         if !self.may_wait_outside(holder) {
             let next = next.map(|next| Next::Plain(next.request));
-            return Composite::from_boxed(self.into_rest(holder, keys, leases, next))
+            return Composite::from_boxed(self.into_rest(holder, keys, leases, next, None))
                 .wait_until(until);
         }
         let mut acquired = Acquired::new(holder, leases);
@@ -131,7 +134,8 @@ impl<K: Key> Plan<K> {
         }
         drop(acquired);
         // A lease was lost, perhaps during a nap that ended late. So the next attempts queue at once.
-        Composite::from_boxed(self.into_rest(holder, keys, Vec::new(), None)).wait_until(until)
+        Composite::from_boxed(self.into_rest(holder, keys, Vec::new(), None, None))
+            .wait_until(until)
     }
 
     /// Acquires the remaining keys in order. Fails with `Lost` if an earlier lease ends meanwhile.

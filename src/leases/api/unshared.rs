@@ -58,6 +58,8 @@ impl<K: Key> Backend<K> for NoRequests {
     fn leave(&self, _: &Tenure<K>, _: Place) -> (Option<Grant>, Option<Waker>) {
         (None, None)
     }
+
+    fn probe_if_offered(&self, _: &Tenure<K>, _: Place) {}
 }
 
 impl<K: Key> Control<K> for NoRequests {

@@ -66,7 +66,9 @@ pub(crate) fn poll<K: Key>(
     place: Place,
     waker: &Waker,
 ) -> Result<Turn, AcquireError> {
-    if queue_at(tenure, place).keep_waiting(place.ticket_in_index(), waker) {
+    if queue_at(tenure, place)
+        .keep_waiting(place.ticket_in_index(), waker, &|| tenure.now_or_zero())
+    {
         return Ok(Turn::Waits(place));
     }
     collect_turn(tenure, place, tenure.holder.time().now())
@@ -86,6 +88,11 @@ pub(crate) fn collect_or_leave<K: Key>(tenure: &Tenure<K>, place: Place) -> Opti
 /// Takes a request out of its queue. An heir passes the cell on. Returns the request's waker, unless that was woken.
 pub(crate) fn leave<K: Key>(tenure: &Tenure<K>, place: Place) -> Option<Waker> {
     queue_at(tenure, place).leave(place.ticket_in_index(), tenure.now_or_zero())
+}
+
+/// Probes the waiters behind a request, if it is the heir.
+pub(crate) fn probe_if_heir<K: Key>(tenure: &Tenure<K>, place: Place) {
+    queue_at(tenure, place).probe_behind(tenure.address(), tenure.holder.time().now());
 }
 
 /// Like [`collect`], with the result that a backend returns.

@@ -7,7 +7,7 @@
 //! 2. The thread that ends the lease [hands the cell over](CellQueue::hand_over): it points the cell to the first waiter,
 //!    which is the *heir* now, and wakes it. The cell is never empty in between, so no request passes the queue.
 //! 3. The heir [collects](CellQueue::collect) its lease, and draws its token. An heir that leaves, or is not polled for a term,
-//!    passes the cell on as in step 2.
+//!    passes the cell on as in step 2. In the latter case, the queue first [probes](crate::stalled) its waiters.
 //!
 //! Each stripe has one timer for the deadlines of its leases and heirs and for the timeouts of its waiters. It fires
 //! at the earliest tick that was asked for, so with steady traffic a waiter pays one comparison for it.
@@ -33,9 +33,10 @@ use crate::counters::stripes::Counter;
 use crate::id::Token;
 use crate::leases::common::deadline::{Deadline, Epoch, Until};
 use crate::mem::boxed::boxed_array;
+use crate::stalled::{Probes, Signal};
 use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
-use crate::sync::wake::WakeOnDrop;
+use crate::sync::wake::{WakeOnDrop, wake_all};
 use crate::table::waiting::queues::MaxWaiters;
 use crate::table::waiting::waiters::{NO_WAITER, to_u32};
 use crate::timers::{Timebase, Timer};
@@ -61,7 +62,7 @@ pub(crate) struct CellRequest {
     pub(crate) address: usize,
     pub(crate) term: u64,
     pub(crate) now: u64,
-    /// When its task must be woken at the latest, or [`NEVER`].
+    /// When it times out, or [`NEVER`].
     pub(crate) timeout: u64,
 }
 
@@ -69,29 +70,40 @@ pub(crate) struct CellRequest {
 #[repr(align(64))]
 struct CellWaiter {
     request: CellRequest,
-    waker: Option<Waker>,
+    signal: Signal,
     /// Stale in the first waiter, so that a hand-over does not write the second one.
     previous: u32,
     /// Also links the free entries.
     next: u32,
     stage: Stage,
+    timeout: Scheduled,
 }
 
 /// How far a waiter has got.
 #[derive(Clone, Copy, PartialEq)]
 enum Stage {
-    /// In its queue. The stripe's timer fires by its timeout, and has not fired since it joined.
-    New,
-    /// In its queue, and in [`Waiters::timeouts`] if it has a timeout that is still to come.
-    Scheduled,
+    Queued,
     /// It has left its queue and has the cell, but has not collected its lease.
     Heir,
     /// It was the heir for longer than its term, and the cell was passed on.
+    Lapsed,
+    /// It had not answered a probe when its turn came.
     Skipped,
     /// It was removed from its queue without getting the cell.
     Closed,
     /// The entry has no waiter.
     Free,
+}
+
+/// Whether a waiter is in [`Waiters::timeouts`].
+#[derive(Clone, Copy, PartialEq)]
+enum Scheduled {
+    /// The stripe's timer fires by its timeout, and has not fired since it joined.
+    NotYet,
+    /// It is, if it has a timeout that is still to come.
+    Timeout,
+    /// Its task was woken for the timeout, and its withdrawal was postponed.
+    Withdrawal,
 }
 
 /// The waiters of a stripe. A waiter's index is its *ticket*.
@@ -101,7 +113,7 @@ struct Waiters {
     free: u32,
     /// The number of entries that are not free.
     used: u32,
-    /// The timeouts and tickets of the waiters that the timer has found waiting.
+    /// The timeouts and tickets of the waiters that the timer has found waiting, or as heirs.
     timeouts: Tree<(u64, u32), ()>,
 }
 
@@ -121,6 +133,7 @@ struct Queue {
     hand_overs: u64,
     /// When the occupant may have expired.
     check_at: u64,
+    probes: Probes,
 }
 
 /// The timer of a stripe.
@@ -178,7 +191,7 @@ pub(crate) enum NotJoined {
 
 /// The result of [`Stripe::dequeue`].
 enum Dequeued {
-    /// The waiter was in its queue, and is removed. It has no waker if the timer has taken that.
+    /// The waiter was in its queue, and is removed. It has no waker if it was woken already.
     Removed(Option<Waker>),
     /// It had left its queue already, and keeps its entry: it is the heir, or was skipped or closed.
     HadLeft,
@@ -211,14 +224,9 @@ impl Waiters {
 
     /// Stores a waiter, and returns its ticket. The caller links it into a queue.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    fn insert(
-        &mut self,
-        request: CellRequest,
-        waker: Option<Waker>,
-        previous: u32,
-        stage: Stage,
-    ) -> u32 {
-        let waiter = CellWaiter { request, waker, previous, next: NO_WAITER, stage };
+    fn insert(&mut self, request: CellRequest, signal: Signal, previous: u32, stage: Stage) -> u32 {
+        let timeout = Scheduled::NotYet;
+        let waiter = CellWaiter { request, signal, previous, next: NO_WAITER, stage, timeout };
         let ticket = self.free;
         self.used += 1;
         let Some(entry) = self.entries.get_mut(ticket as usize) else {
@@ -237,6 +245,9 @@ impl Waiters {
         let entry = self.at(ticket);
         entry.next = next;
         entry.stage = Stage::Free;
+        if entry.timeout != Scheduled::NotYet {
+            self.cancel_timeout(ticket);
+        }
         self.used -= 1;
         if self.used == 0 && self.entries.len() > KEPT_WAITERS {
             self.shrink();
@@ -255,11 +266,8 @@ impl Waiters {
         let waiter = self.at(ticket);
         let previous = waiter.previous;
         let next = waiter.next;
-        let waker = waiter.waker.take();
-        let former = mem::replace(&mut waiter.stage, stage);
-        if former == Stage::Scheduled {
-            self.cancel_timeout(ticket);
-        }
+        let waker = waiter.signal.take();
+        waiter.stage = stage;
         queue.len -= 1;
         if queue.first == ticket {
             // A hand-over. It leaves the next waiter's `previous` stale, and so does not write that cache line.
@@ -275,21 +283,55 @@ impl Waiters {
         waker
     }
 
-    /// Adds the timeouts of the waiters that have joined a queue since the timer fired last. They are at its end.
+    /// Adds the timeouts of the waiters that have joined a queue since the timer fired last: those at its end, and its heir.
     fn schedule_timeouts(&mut self, queue: &Queue) {
         let mut ticket = queue.last;
         for _ in 0..queue.len {
-            let waiter = self.at(ticket);
-            let timeout = waiter.request.timeout;
-            let previous = waiter.previous;
-            if mem::replace(&mut waiter.stage, Stage::Scheduled) == Stage::Scheduled {
+            if !self.schedule_timeout(ticket) {
                 break;
             }
-            if timeout != NEVER {
-                self.timeouts.insert((timeout, ticket), ());
-            }
-            ticket = previous;
+            ticket = self.at(ticket).previous;
         }
+        if queue.heir != NO_WAITER {
+            self.schedule_timeout(queue.heir);
+        }
+    }
+
+    /// Returns `false` if the timeout was added before.
+    fn schedule_timeout(&mut self, ticket: u32) -> bool {
+        let waiter = self.at(ticket);
+        if waiter.timeout != Scheduled::NotYet {
+            return false;
+        }
+        waiter.timeout = Scheduled::Timeout;
+        let tick = waiter.request.timeout;
+        if tick != NEVER {
+            self.timeouts.insert((tick, ticket), ());
+        }
+        true
+    }
+
+    /// Skips the first waiter of a queue, which was woken already.
+    #[cold]
+    fn skip_first(&mut self, queue: &mut Queue) {
+        self.unlink(queue, queue.first, Stage::Skipped);
+    }
+
+    /// Probes the waiters of a queue whose heir has missed its offer. Dropping the result wakes them.
+    #[cold]
+    fn probe(&mut self, queue: &mut Queue, now: u64) -> Vec<WakeOnDrop> {
+        let mut wakers = Vec::new();
+        let granted = self.at(queue.heir).request.term;
+        let Some(probe) = queue.probes.begin(now, granted) else { return wakers };
+        let mut ticket = queue.first;
+        for _ in 0..queue.len {
+            let waiter = self.at(ticket);
+            if let Some(waker) = probe.send(&mut waiter.signal, waiter.request.term) {
+                wakers.push(WakeOnDrop::new(waker));
+            }
+            ticket = waiter.next;
+        }
+        wakers
     }
 
     #[cold]
@@ -375,7 +417,7 @@ impl Stripe {
     fn dequeue(&mut self, cell: Cell, ticket: u32) -> Dequeued {
         let Some(queue) = self.find(cell) else { return Dequeued::HadLeft };
         match self.waiters.at(ticket).stage {
-            Stage::New | Stage::Scheduled => {
+            Stage::Queued => {
                 let waker = self.waiters.unlink(&mut self.queues[queue], ticket, Stage::Closed);
                 self.waiters.remove(ticket);
                 Dequeued::Removed(waker)
@@ -417,11 +459,21 @@ impl Queues {
         CellQueue { index, stripe: &self.0[cell.cache_line() % STRIPES], cell }
     }
 
-    /// Wakes the waiters of a stripe whose timeouts have passed, and returns the cells whose occupants may have expired.
-    /// Those are returned again at `retry`, unless the caller ends them or calls [`CellQueue::keep_or_dissolve`].
-    pub(crate) fn fire(&self, stripe: usize, now: u64, retry: u64) -> Vec<Cell> {
+    /// Returns the cells of a stripe whose occupants may have expired. Those are returned again at `retry`, unless the caller
+    /// ends them or calls [`CellQueue::keep_or_dissolve`].
+    ///
+    /// It first wakes the waiters whose timeouts have passed, and withdraws them. `withdrawal` runs under the lock, and
+    /// returns the waker that does that for the request at an address.
+    pub(crate) fn fire(
+        &self,
+        stripe: usize,
+        now: u64,
+        retry: u64,
+        withdrawal: &dyn Fn(usize) -> Option<Waker>,
+    ) -> Vec<Cell> {
         // Declared before the guard, so that the waiters are woken after the unlock.
         let mut wakers = Vec::new();
+        let mut withdrawals = Vec::new();
         let mut cells = Vec::new();
         let mut next = NEVER;
         let mut stripe = self.0[stripe].lock();
@@ -445,16 +497,29 @@ impl Queues {
             next = next.min(shelf.next_tick());
         }
 
-        // Take the wakers of the waiters that have timed out. Each leaves its queue when it is polled.
+        // Take the wakers of the waiters that have timed out.
+        let postpone_to = alarm.time.driver().withdrawals.postponed_to(now);
         while let Some((tick, ticket)) = waiters.timeouts.first().filter(|(tick, _)| *tick <= now) {
             waiters.timeouts.remove((tick, ticket));
-            wakers.extend(waiters.at(ticket).waker.take().map(WakeOnDrop::new));
+            let waiter = waiters.at(ticket);
+            wakers.extend(waiter.signal.take().map(WakeOnDrop::new));
+            if let (Some(later), Scheduled::Timeout) = (postpone_to, waiter.timeout) {
+                waiter.timeout = Scheduled::Withdrawal;
+                waiter.request.timeout = later;
+                waiters.timeouts.insert((later, ticket), ());
+            } else {
+                withdrawals.extend(withdrawal(waiter.request.address));
+            }
         }
 
         // Set the timer for the earliest check or timeout that is left.
         alarm.timer.clear();
         alarm.fire_by(waiters.timeouts.first().map_or(next, |(tick, _)| next.min(tick)));
         drop(stripe);
+
+        // Withdraw the latest first, so that an heir does not pass its cell to a waiter that has timed out too.
+        // They run at once, although this thread is inside a waker, as the caller may hand the cells over next.
+        wake_all(withdrawals.into_iter().rev());
         cells
     }
 
@@ -545,6 +610,7 @@ impl<'a> CellQueue<'a> {
             first_token: lease.token,
             hand_overs: 0,
             check_at: NEVER,
+            probes: Probes::default(),
         };
         stripe.alarm.check_after(&mut queue, until);
         Some(stripe.add(queue))
@@ -575,10 +641,12 @@ impl<'a> CellQueue<'a> {
         counters.add(Counter::Wait, 1);
 
         // 3. Append the waiter to the list.
-        let ticket = waiters.insert(request, waker.take(), queue.last, Stage::New);
-        match queue.len {
-            0 => queue.first = ticket,
-            _ => waiters.at(queue.last).next = ticket,
+        let ticket = waiters.insert(request, Signal::new(waker.take()), queue.last, Stage::Queued);
+        if queue.len == 0 {
+            queue.first = ticket;
+            queue.probes = Probes::since(request.now);
+        } else {
+            waiters.at(queue.last).next = ticket;
         }
         queue.last = ticket;
         queue.len += 1;
@@ -614,18 +682,25 @@ impl<'a> CellQueue<'a> {
     fn pass(self, stripe: &mut Stripe, at: usize, now: u64) -> Option<WakeOnDrop> {
         let Stripe { queues, waiters, alarm, .. } = stripe;
         let queue = &mut queues[at];
-        if queue.len == 0 {
-            // All waiters have left, so the key becomes free.
-            queues.swap_remove(at);
-            // SAFETY: as in `make_heir`.
-            unsafe { self.cell.clear() };
-            return None;
-        }
+        let term = loop {
+            if queue.len == 0 {
+                // All waiters have left, so the key becomes free.
+                queues.swap_remove(at);
+                // SAFETY: as in `make_heir`.
+                unsafe { self.cell.clear() };
+                return None;
+            }
+            let first = waiters.at(queue.first);
+            match first.signal.offer(now, first.request.term) {
+                Some(term) => break term,
+                None => waiters.skip_first(queue),
+            }
+        };
 
         // The first waiter becomes the heir. Its term starts now, so that it cannot block the key by never being polled.
         let first = queue.first;
         let counters = self.index.stripes().tally();
-        let request = waiters.at(first).request;
+        let request = CellRequest { term, ..waiters.at(first).request };
         let waker = waiters.unlink(queue, first, Stage::Heir);
         self.make_heir(queue, alarm, first, request, now);
 
@@ -672,7 +747,7 @@ impl<'a> CellQueue<'a> {
 
         // As in a hand-over, the cell changes before the lease ends.
         let Stripe { queues, waiters, alarm, .. } = &mut *stripe;
-        let ticket = waiters.insert(request, None, NO_WAITER, Stage::Heir);
+        let ticket = waiters.insert(request, Signal::NONE, NO_WAITER, Stage::Heir);
         self.make_heir(&mut queues[queue], alarm, ticket, request, request.now);
         lease.end_waited(Ending::Reclaimed);
         // As in the table, where a takeover follows a rejection.
@@ -683,25 +758,25 @@ impl<'a> CellQueue<'a> {
     }
 
     /// Returns whether a waiter is still in its queue. If so, `waker` wakes it from now on.
-    pub(crate) fn keep_waiting(self, ticket: u32, waker: &Waker) -> bool {
-        // User code: cloned and dropped while the lock is free.
-        let mut spare = None;
-        loop {
-            let mut stripe = self.stripe.lock();
-            let waiter = stripe.waiters.at(ticket);
-            let waits = matches!(waiter.stage, Stage::New | Stage::Scheduled);
-            // The request has left its queue, or has the same waker as before.
-            if !waits || waiter.waker.as_ref().is_some_and(|it| it.will_wake(waker)) {
-                return waits;
-            }
-            if spare.is_some() {
-                mem::swap(&mut waiter.waker, &mut spare);
-                return true;
-            }
-            // Clone the new waker without the lock, and check again.
-            drop(stripe);
-            spare = Some(waker.clone());
+    pub(crate) fn keep_waiting(self, ticket: u32, waker: &Waker, now: &dyn Fn() -> u64) -> bool {
+        let mut stripe = self.stripe.lock();
+        let waiter = stripe.waiters.at(ticket);
+        // The request has left its queue, or has the same waker as before.
+        if waiter.stage != Stage::Queued || waiter.signal.will_wake(waker) {
+            return waiter.stage == Stage::Queued;
         }
+
+        // Run the user's code without the lock, and check again. The wakers are dropped after the unlock.
+        drop(stripe);
+        let waker = waker.clone();
+        let now = now();
+        let mut stripe = self.stripe.lock();
+        let waits = stripe.waiters.at(ticket).stage == Stage::Queued;
+        let Some(at) = stripe.find(self.cell).filter(|_| waits) else { return false };
+        let Stripe { queues, waiters, .. } = &mut *stripe;
+        let _former = queues[at].probes.answer(&mut waiters.at(ticket).signal, waker, now);
+        drop(stripe);
+        true
     }
 
     /// Removes a waiter that has left its queue. If it is the heir, gives it its lease, and returns the deadline.
@@ -759,7 +834,7 @@ impl<'a> CellQueue<'a> {
         stripe.waiters.remove(ticket);
         let Some(queue) = stripe.find(self.cell).filter(|_| stage == Stage::Heir) else {
             // It does not have the cell, so there is nothing to pass on.
-            counters.add(Counter::Stale, u64::from(stage == Stage::Skipped));
+            counters.add(Counter::Stale, u64::from(stage == Stage::Lapsed));
             let error = match stage {
                 Stage::Closed => NotCollected::Closed,
                 _ => NotCollected::Skipped,
@@ -822,11 +897,22 @@ impl<'a> CellQueue<'a> {
         let queue = stripe
             .of_heir(self.cell, address)
             .filter(|it| stripe.queues[*it].heir_deadline.time() < now)?;
-        let Queue { heir, heir_deadline: until, .. } = stripe.queues[queue];
-        stripe.waiters.at(heir).stage = Stage::Skipped;
+        let Stripe { queues, waiters, .. } = &mut *stripe;
+        let Queue { heir, heir_deadline: until, .. } = queues[queue];
+        waiters.at(heir).stage = Stage::Lapsed;
+        let _probed = waiters.probe(&mut queues[queue], now);
         let _wake = self.pass(&mut stripe, queue, now);
         drop(stripe);
         Some(until)
+    }
+
+    /// Probes the waiters behind the request at an address, if that is the heir.
+    pub(crate) fn probe_behind(self, address: usize, now: u64) {
+        let mut stripe = self.stripe.lock();
+        let Some(queue) = stripe.of_heir(self.cell, address) else { return };
+        let Stripe { queues, waiters, .. } = &mut *stripe;
+        let _probed = waiters.probe(&mut queues[queue], now);
+        drop(stripe);
     }
 
     /// Returns whether requests wait behind a lease. If all have left, removes its mark, so that the next one sets it anew.

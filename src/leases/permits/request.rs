@@ -6,7 +6,7 @@ use core::future::Future;
 use core::mem;
 use core::ops::ControlFlow;
 use core::pin::Pin;
-use core::task::{Context, Poll};
+use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
 use super::held::{Permit, SharedLease};
@@ -31,7 +31,7 @@ use crate::sync::convoy::Backoff;
 use crate::sync::std_arc::Arc;
 use crate::table::engine::first_try::FirstTry;
 use crate::table::waiting::queues::MaxWaiters;
-use crate::timers::Timebase;
+use crate::timers::{Timebase, TimeoutAt};
 
 impl<K: Key> Holder<K> {
     /// Returns a request for one of `limit` permits on a key: a FIFO semaphore whose permits expire unless renewed.
@@ -257,6 +257,7 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
         tenure: Tenure<K>,
         tried: FirstTry,
         limits: &Limits,
+        task_timeout: Option<Duration>,
     ) -> ControlFlow<Lease<K>, Box<Sent<K>>> {
         let compose = tenure.holder.leases.remote().and_then(|remote| remote.permits());
         let composed = compose.map(|compose| (compose, tenure.clone()));
@@ -270,7 +271,8 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
                 let may_queue = queues && timeout != Some(Duration::ZERO);
                 let options =
                     Options { queues: may_queue, max_waiters, takes_over: false, value: None };
-                let request = compose(&tenure, options);
+                let timeout = TimeoutAt::start(tenure.holder.time(), task_timeout);
+                let request = compose(&tenure, options, timeout);
                 Sent::Composed(
                     tenure.holder.leases.time.clone(),
                     Composite::new(async move {
@@ -308,7 +310,7 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
             let granted = Acquire::wait_after(Start::Tried(tenure, tried), |it| limits.apply(it));
             return granted.map(Lease::with_token);
         }
-        match Self::send(tenure, tried, &limits) {
+        match Self::send(tenure, tried, &limits, None) {
             ControlFlow::Break(lease) => Ok(lease.with_token()),
             ControlFlow::Continue(sent) => Self::park(Some(sent), limits.timeout),
         }
@@ -330,7 +332,7 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
                 Ok(held) => return Poll::Ready(Ok(Lease::new(held).with_token())),
                 Err(attempt) => attempt,
             };
-            match Self::send(tenure, tried, &self.limits) {
+            match Self::send(tenure, tried, &self.limits, self.limits.timeout) {
                 ControlFlow::Break(lease) => return Poll::Ready(Ok(lease.with_token())),
                 ControlFlow::Continue(sent) => self.sent = Some(sent),
             }
@@ -455,6 +457,16 @@ impl<K: Key> AcquireLock<K> {
     #[inline(always)]
     pub(crate) fn set_backoff(&mut self, backoff: Backoff) {
         self.0.limits.queues = Some(backoff);
+    }
+
+    /// See [`Acquire::withdrawal`].
+    #[inline]
+    pub(crate) fn withdrawal(&self) -> Option<Waker> {
+        if let Sent::Single(request) = self.0.sent.as_deref()? {
+            request.withdrawal()
+        } else {
+            None
+        }
     }
 
     #[inline(always)]

@@ -119,6 +119,10 @@ impl<K: Key, R: Key> Backend<K> for RemoteBackend<K, R> {
         self.remote.leave(own.id())
     }
 
+    fn probe_if_offered(&self, own: &Tenure<K>, _: Place) {
+        self.remote.update(|state, ctx| state.probe_behind(own.id(), ctx));
+    }
+
     fn bytes(&self) -> usize {
         self.remote.state.lock().bytes()
     }

@@ -31,8 +31,10 @@ use crate::leases::common::role::{MAX_REMOTE_HOLDERS, READER_MARK, Role};
 use crate::leases::state::seam::{Composed, Options};
 use crate::leases::state::{HolderState, Tenure};
 use crate::sync::std_arc::Arc;
+use crate::sync::wake::waker_fn;
 use crate::table::engine::first_try::FirstTry;
 use crate::table::waiting::queues::MaxWaiters;
+use crate::timers::{TimeoutAt, Timer};
 
 /// How often a request that does not queue tries a gate that readers are passing through. It also stops after
 /// the time of one [attempt](crate::grantor::Timing::attempt).
@@ -44,7 +46,11 @@ const HELD: AcquireError = AcquireError::Held { by: None };
 type Granted<K> = Result<(Lease<K>, Token), AcquireError>;
 
 /// Serves a request for a permit, or for a shared or exclusive lease.
-pub(super) fn compose<K: Key>(tenure: &Tenure<K>, options: Options<'_>) -> Composed<K> {
+pub(super) fn compose<K: Key>(
+    tenure: &Tenure<K>,
+    options: Options<'_>,
+    timeout: Option<TimeoutAt>,
+) -> Composed<K> {
     let (role, queues) = (tenure.role(), options.queues);
     let rejection = match role {
         _ if options.max_waiters != MaxWaiters::UNBOUNDED => AcquireError::remote_max_waiters(),
@@ -53,7 +59,7 @@ pub(super) fn compose<K: Key>(tenure: &Tenure<K>, options: Options<'_>) -> Compo
         }
         _ => {
             let (holder, key) = (tenure.holder.clone(), tenure.key.clone());
-            let request = GatedRequest { holder, key, role, queues, waiting_since: None };
+            let request = GatedRequest { holder, key, role, queues, timeout, waiting_since: None };
             return Box::pin(async {
                 request.run().await.map(|(lease, token)| (lease.into_tenure(), token))
             });
@@ -67,6 +73,7 @@ struct GatedRequest<K: Key> {
     key: K,
     role: Role,
     queues: bool,
+    timeout: Option<TimeoutAt>,
     /// When the request first had to queue.
     waiting_since: Option<u64>,
 }
@@ -126,14 +133,31 @@ impl<K: Key> GatedRequest<K> {
             Ok(gate) => gate,
             Err(error) => return Ok(Err(error)),
         };
+        let timer = self.release_at_timeout(&gate);
         if self.role == Role::Exclusive {
             let drained = gate.renew_until(self.drain()).await?;
+            drop(timer);
+            // A timer that has fired may be about to release the gate.
+            if self.timeout.is_some_and(|it| it.tick() <= self.now()) && self.queues {
+                return Ok(Err(AcquireError::TimedOut));
+            }
             gate.renew()?;
             return Ok(drained.map(|()| gate.with_token()));
         }
         let slot = gate.renew_until(self.slot()).await?;
         let token = gate.check()?;
         Ok(slot.map(|slot| (slot, token)))
+    }
+
+    /// Returns a timer that releases the gate at the request's timeout, as its task may never run again.
+    fn release_at_timeout(&self, gate: &Lease<K>) -> Timer {
+        let mut timer = Timer::default();
+        if let Some(timeout) = self.timeout.filter(|_| self.queues) {
+            let gate = gate.tenure().clone();
+            let release = || waker_fn(move || gate.end_for_holder());
+            timer.set(&self.holder.leases.time, timeout.tick(), release);
+        }
+        timer
     }
 
     /// Asks without queueing, and then queues if this request does. Otherwise it retries while readers pass the gate.
@@ -235,7 +259,10 @@ impl<K: Key> GatedRequest<K> {
     fn request(&self, role: Role) -> Result<Acquire<K>, AcquireError> {
         let tenure = Tenure::provisional(self.holder.clone(), self.key.clone(), role);
         match Acquire::after(tenure, FirstTry::Skipped) {
-            ControlFlow::Continue(request) => Ok(request),
+            ControlFlow::Continue(request) => Ok(match self.timeout {
+                Some(timeout) => request.timeout(timeout.rest(self.holder.time())),
+                None => request,
+            }),
             // Without an attempt, only a rejection ends the request.
             ControlFlow::Break(done) => Err(done.err().unwrap_or(HELD)),
         }

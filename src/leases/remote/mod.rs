@@ -33,7 +33,7 @@
 //! | what `Leases` and patterns call | `connect`; `backend`; `gate` for permits and shared leases; `scope`; `listing` |
 //! | the methods of a connection | `requests` to acquire; `keeper` to hold; `replies`; `connection` |
 //! | the lock, the timer and the effects | `driver`; `own_state` for forks |
-//! | plain data under that lock | `state`, with a `tenure` per request; `call`, `due_queue`, `publication`, `metrics` |
+//! | plain data under that lock | `state`, with a `tenure` per request; `call`, `due_queue`, `lines`, `publication`, `metrics` |
 //! | shared with the holder | `RemoteGrant`, in `state/remote_grant.rs` |
 
 mod backend;
@@ -44,6 +44,7 @@ mod driver;
 mod due_queue;
 mod gate;
 mod keeper;
+mod lines;
 mod listing;
 mod metrics;
 mod own_state;

@@ -1,7 +1,10 @@
 //! Sends a request for a lease to the grantor, and collects the grant. All of this runs on the requester's thread.
 
 use core::any::Any;
+use core::hash::BuildHasher;
 use core::task::Waker;
+
+use foldhash::fast::FixedState;
 
 use super::connection::ScopeLink;
 use super::driver::Remote;
@@ -17,6 +20,7 @@ use crate::leases::state::grant::{Apart, Grant, Place};
 use crate::leases::state::remote_grant::RemoteGrant;
 use crate::leases::state::seam::{Options, Turn};
 use crate::leases::state::{LeasesState, Tenure};
+use crate::stalled::Signal;
 use crate::sync::on_drop::OnDrop;
 use crate::sync::panics;
 use crate::sync::std_arc::{Arc, Weak};
@@ -46,6 +50,7 @@ impl<K: Key> Remote<K> {
             ));
         }
         let (pool, stored_role) = if self.pools { pooled(role) } else { (None, role) };
+        let line = options.queues.then(|| FixedState::default().hash_one(&key));
         let mut call = self.call(key, stored_role, Some(id));
         if let Some(scope) = scope {
             call.id = scope.id.mark(call.id);
@@ -64,7 +69,8 @@ impl<K: Key> Remote<K> {
             // A grantor without pins would take over a lease that serves reads.
             takes_over: options.takes_over && self.grantor.pins(),
             stage: Stage::Asked,
-            waker: None,
+            signal: Signal::NONE,
+            line,
             notice: notice(Arc::downgrade(&holder.leases), id),
             key_hash: None,
             term,
@@ -97,11 +103,12 @@ impl<K: Key> Remote<K> {
     /// Returns what has become of a request. If it still waits, the response wakes the waker.
     pub(super) fn turn(&self, id: HolderId, waker: &Waker) -> Result<Turn, AcquireError> {
         let waker = waker.clone();
+        let now = self.time.now();
         let mut state = self.state.lock();
         let Some(tenure) = state.tenures.get_mut(&id) else { return Ok(Turn::Again) };
         match &tenure.stage {
             Stage::Asked => {
-                let replaced = tenure.waker.replace(waker);
+                let replaced = state.park(id, waker, now);
                 drop(state);
                 drop(replaced);
                 Ok(Turn::Waits(Place::default()))
@@ -112,6 +119,14 @@ impl<K: Key> Remote<K> {
                 self.withdraw(id);
                 Err(error)
             }
+            Stage::Skipped => {
+                // This poll answers the probe, however late.
+                let replaced = state.park(id, waker, now);
+                drop(state);
+                drop(replaced);
+                self.withdraw(id);
+                Ok(Turn::Again)
+            }
             Stage::Granted(_) => {
                 drop(state);
                 Ok(self.collect(id)?.map_or(Turn::Again, Turn::Served))
@@ -121,7 +136,7 @@ impl<K: Key> Remote<K> {
 
     /// Cancels a request. Returns its lease if it was granted one, and its waker if it was not woken.
     pub(super) fn leave(&self, id: HolderId) -> (Option<Grant>, Option<Waker>) {
-        let waker = self.state.lock().tenures.get_mut(&id).and_then(|tenure| tenure.waker.take());
+        let waker = self.state.lock().tenures.get_mut(&id).and_then(|tenure| tenure.signal.take());
         (self.collect(id).ok().flatten(), waker)
     }
 
@@ -130,7 +145,8 @@ impl<K: Key> Remote<K> {
         // Also if the code of a key panics.
         let withdraw = OnDrop(|| panics::in_drop(|| self.withdraw(id)));
         let now = self.time.now();
-        let state = self.state.lock();
+        let mut state = self.state.lock();
+        state.leave_line(id);
         let Some(tenure) = state.tenures.get(&id) else { return Ok(None) };
         let Some(grant) = tenure.valid_grant(now).cloned() else { return Ok(None) };
         let plain_key = (tenure.role == Role::Plain).then(|| tenure.call.key.clone());

@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::call::{RemoteCall, SendContext};
 use super::due_queue::DueQueue;
+use super::lines::Lines;
 use super::metrics::Metrics;
 use super::publication::Publication;
 use super::tenure::{RemoteTenure, Stage};
@@ -29,6 +30,7 @@ use crate::id::{HolderId, Token};
 use crate::leases::common::error::{AcquireError, Cause};
 use crate::leases::state::remote_grant::RemoteGrant;
 use crate::monitor::stats::Stats;
+use crate::stalled::Probes;
 use crate::sync::std_arc::Arc;
 use crate::sync::waker_set::Wakers;
 
@@ -115,6 +117,7 @@ pub(super) struct RemoteState<K> {
     held: usize,
     /// The tenures that have collected a plain lease, by the hash of its key. No id is `None`, which only begins a range.
     by_key: BTreeSet<(u64, Option<HolderId>)>,
+    lines: Lines,
     releases: BTreeMap<RequestId, PendingRelease<K>>,
     questions: BTreeMap<RequestId, Question<K>>,
     /// How many read leases are open for each stored key. Requests for these keys pin their grants.
@@ -139,6 +142,7 @@ impl<K> RemoteState<K> {
             tenures: BTreeMap::new(),
             held: 0,
             by_key: BTreeSet::new(),
+            lines: Lines::default(),
             releases: BTreeMap::new(),
             questions: BTreeMap::new(),
             read_leases: BTreeMap::new(),
@@ -188,7 +192,39 @@ impl<K> RemoteState<K> {
         self.release(id, ctx);
         self.effects.requests.push(tenure.ask(ctx));
         self.due_queue.set(DueItem::Tenure(id), tenure.call.next);
+        if let Some(hash) = tenure.line {
+            self.lines.join(hash, id, ctx.now);
+        }
         self.tenures.insert(id, tenure);
+    }
+
+    /// Gives a request that waits a new waker. Returns a waker to drop.
+    pub(super) fn park(&mut self, id: HolderId, waker: Waker, now: u64) -> Option<Waker> {
+        let Some(tenure) = self.tenures.get_mut(&id) else { return Some(waker) };
+        // A request that does not queue has no line, and is never probed.
+        let mut unused = Probes::default();
+        let probes = self.lines.get_mut(tenure.line).map_or(&mut unused, |line| &mut line.probes);
+        probes.answer(&mut tenure.signal, waker, now)
+    }
+
+    /// Takes a request out of its line, as it is collecting its grant.
+    pub(super) fn leave_line(&mut self, id: HolderId) {
+        let line = self.tenures.get_mut(&id).and_then(|tenure| tenure.line.take());
+        self.lines.leave(line, id);
+    }
+
+    /// Probes the requests that wait for the same key as one, if that has a grant which it has not collected.
+    pub(super) fn probe_behind(&mut self, id: HolderId, ctx: &SendContext<K>) {
+        let Some(heir) = self.tenures.get(&id).filter(|it| it.granted().is_some()) else { return };
+        let Some(line) = self.lines.get_mut(heir.line) else { return };
+        let Some(probe) = line.probes.begin(ctx.now, heir.term) else { return };
+        for id in &line.requests {
+            let Some(tenure) = self.tenures.get_mut(id) else { continue };
+            if let Stage::Asked = tenure.stage {
+                self.effects.wakers.extend(probe.send(&mut tenure.signal, tenure.term));
+                self.due_queue.set(DueItem::Tenure(*id), tenure.call.next.min(tenure.signal.due()));
+            }
+        }
     }
 
     /// Removes a request, and releases its grant at the grantor.
@@ -211,6 +247,7 @@ impl<K> RemoteState<K> {
     ) -> Option<Waker> {
         let tenure = self.tenures.get_mut(&id)?;
         tenure.end(cause, ctx.now);
+        self.lines.leave(tenure.line, id);
         self.metrics.ended(tenure, ctx.now);
         self.due_queue.remove(DueItem::Tenure(id));
         let notice = tenure.notice.clone();
@@ -351,7 +388,7 @@ impl<K> RemoteState<K> {
         for tenure in self.tenures.values_mut().filter(|it| is_in(it.call.id, scope)) {
             if let Stage::Asked = tenure.stage {
                 tenure.stage = Stage::Refused(AcquireError::Closed);
-                self.effects.wakers.extend(tenure.waker.take());
+                self.effects.wakers.extend(tenure.signal.take());
             }
         }
     }
@@ -385,11 +422,16 @@ impl<K> RemoteState<K> {
         let Some(tenure) = self.tenures.get_mut(&id) else { return };
         let is_due = tenure.call.next <= ctx.now.saturating_add(ctx.timing.pause);
         match tenure.stage {
+            // It has not answered a probe. The grantor must forget it before its turn comes.
+            Stage::Asked if tenure.signal.due() <= ctx.now => {
+                tenure.stage = Stage::Skipped;
+                self.end(id, Cause::Released, ctx);
+            }
             Stage::Asked if tenure.call.next <= ctx.now => {
                 self.metrics.stats.unanswered += u64::from(!tenure.queues);
                 if !tenure.queues && tenure.call.unanswered >= ctx.timing.attempts {
                     tenure.stage = Stage::Refused(AcquireError::Unreachable);
-                    self.effects.wakers.extend(tenure.waker.take());
+                    self.effects.wakers.extend(tenure.signal.take());
                 } else {
                     self.effects.requests.push(tenure.ask(ctx));
                 }
@@ -397,6 +439,7 @@ impl<K> RemoteState<K> {
             // The term or the promise has run out. The holder may not have noticed, as it hangs.
             Stage::Granted(_) if tenure.free_at(ctx) <= ctx.now => {
                 let cause = tenure.cause();
+                self.probe_behind(id, ctx);
                 let notice = self.end(id, cause, ctx);
                 return self.effects.wakers.extend(notice);
             }
@@ -518,9 +561,11 @@ impl<K: 'static> RemoteState<K> {
         }
     }
 
-    /// Returns the id of the tenure that has sent a message, unless that was removed.
+    /// Returns the id of the tenure that has sent a message, unless that was removed or skipped.
     fn sender_of(&self, message: &Message<K>) -> Option<HolderId> {
-        message.sender.filter(|id| self.tenures.get(id).is_some_and(|it| it.call.id == message.id))
+        let has_sent =
+            |it: &RemoteTenure<K>| it.call.id == message.id && !matches!(it.stage, Stage::Skipped);
+        message.sender.filter(|id| self.tenures.get(id).is_some_and(has_sent))
     }
 
     /// Records that the grantor has queued a request. Returns whether that makes a release due.
@@ -574,7 +619,7 @@ impl<K: 'static> RemoteState<K> {
                     if tenure.is_whole() {
                         metrics.granted(tenure, now);
                     }
-                    effects.wakers.extend(tenure.waker.take());
+                    effects.wakers.extend(tenure.signal.take());
                 }
             }
             (Answer::Held(by), Stage::Asked) => {

@@ -10,6 +10,7 @@ use crate::id::{HolderId, Token};
 use crate::leases::common::error::{AcquireError, Cause};
 use crate::leases::common::role::Role;
 use crate::leases::state::remote_grant::RemoteGrant;
+use crate::stalled::Signal;
 use crate::sync::std_arc::Arc;
 
 /// How far a request has come.
@@ -18,6 +19,8 @@ pub(super) enum Stage {
     Asked,
     Granted(RemoteGrant),
     Refused(AcquireError),
+    /// It has not answered a probe, and was released. It asks again when it is polled.
+    Skipped,
 }
 
 /// The two times that end a lease. Its deadline follows from the earlier one.
@@ -53,7 +56,9 @@ pub(super) struct RemoteTenure<K> {
     pub(super) value: Publication,
     pub(super) stage: Stage,
     /// Of the request's future, while it waits.
-    pub(super) waker: Option<Waker>,
+    pub(super) signal: Signal,
+    /// The hash that names its [line](super::lines), if it queues and has not collected a grant.
+    pub(super) line: Option<u64>,
     /// Tells the holder that its lease was revoked or has ended. Cloning and dropping it runs no user code.
     pub(super) notice: Waker,
     /// Under which hash the state has indexed it, once it has collected a plain lease.
@@ -142,8 +147,8 @@ impl<K> RemoteTenure<K> {
     /// Returns the tick at which something is due: the next message, or the end of the lease.
     pub(super) fn due(&self, ctx: &SendContext<K>) -> Option<u64> {
         match self.stage {
-            Stage::Refused(_) => None,
-            Stage::Asked => Some(self.call.next),
+            Stage::Refused(_) | Stage::Skipped => None,
+            Stage::Asked => Some(self.call.next.min(self.signal.due())),
             Stage::Granted(_) if self.over.is_some() => None,
             Stage::Granted(_) if !self.needs_renewals(ctx.now) => Some(self.free_at(ctx)),
             Stage::Granted(_) => Some(self.free_at(ctx).min(self.call.next)),
@@ -171,7 +176,7 @@ impl<K> RemoteTenure<K> {
     /// Records the grantor's rejection, and returns the waker of the request.
     pub(super) fn reject(&mut self, error: AcquireError) -> Option<Waker> {
         (self.stage, self.is_released) = (Stage::Refused(error), true);
-        self.waker.take()
+        self.signal.take()
     }
 
     /// Accepts a grant that is kept for `keeps` ticks from when the message was sent. Returns `false` if it is too old.
@@ -198,7 +203,7 @@ impl<K> RemoteTenure<K> {
             self.call.move_to_slot(slot);
         }
         let slot = if let Role::Permit(slot) | Role::Shared(slot) = self.role { slot } else { 0 };
-        let work_until = now.saturating_add(self.term);
+        let work_until = now.saturating_add(self.signal.offer(now, self.term).unwrap_or(0));
         self.limits = Limits { work_until, promised_until, is_revoked: false };
         let deadline = self.limits.deadline(self.margin);
         self.stage = Stage::Granted(RemoteGrant::new(token, id, slot, now, deadline));

@@ -181,7 +181,10 @@ impl<K: Key> LeasesState<K> {
     fn check_queues(&self, stripe: usize) {
         let Some(queues) = self.queues.get() else { return };
         let now = panics::catch(|| self.time.now()).unwrap_or(0);
-        for cell in queues.fire(stripe, now, now.saturating_add(self.rate.ticks_floor(RETRY))) {
+        let retry = now.saturating_add(self.rate.ticks_floor(RETRY));
+        // SAFETY: as in `plain_queues`.
+        let share = |address| unsafe { Tenure::<K>::look_up(address, IfClaimed::Ignore) };
+        for cell in queues.fire(stripe, now, retry, &|address| Some(share(address)?.withdrawal())) {
             // SAFETY: the queues have only cells of this index.
             panics::catch(|| unsafe { self.check_cell(cell, now) });
         }

@@ -29,6 +29,7 @@ use crate::table::engine::inspect::LeaseInfo;
 use crate::table::engine::permit_host::PermitHost;
 use crate::table::engine::shrink::Shrinker;
 use crate::table::waiting::queues::MaxWaiters;
+use crate::timers::TimeoutAt;
 
 /// Where one kind of lease comes from.
 #[derive(Clone)]
@@ -38,7 +39,8 @@ pub(crate) struct Source<K: Key> {
 }
 
 /// Serves a request that takes several requests to the backend. The tenure only describes it, and is never sent.
-pub(crate) type Compose<K> = fn(&Tenure<K>, Options<'_>) -> Composed<K>;
+/// Only a task has a timeout here.
+pub(crate) type Compose<K> = fn(&Tenure<K>, Options<'_>, Option<TimeoutAt>) -> Composed<K>;
 
 /// Yields a held tenure, and the token with which its holder fences.
 pub(crate) type Composed<K> =
@@ -65,7 +67,7 @@ pub(crate) enum Turn {
         is_fresh: bool,
     },
     Waits(Place),
-    /// The queue was given up: ask again.
+    /// The request has lost its place: ask again.
     Again,
 }
 
@@ -102,6 +104,9 @@ pub(crate) trait Backend<K: Key>: Send + Sync {
 
     /// Takes a request out of its queue. Returns its lease if it was granted one, and its waker if it was not woken.
     fn leave(&self, tenure: &Tenure<K>, place: Place) -> (Option<Grant>, Option<Waker>);
+
+    /// [Probes](crate::stalled) the other waiters, if a request that is about to be withdrawn has an offer.
+    fn probe_if_offered(&self, tenure: &Tenure<K>, place: Place);
 
     /// Returns how many requests are worth sending before the first one has its response.
     fn window(&self) -> usize {

@@ -324,6 +324,13 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
         (outcome.ok().and_then(|handle| self.grant_for(own, handle)), waker)
     }
 
+    fn probe_if_offered(&self, own: &Tenure<K>, place: Place) {
+        if place.is_in_index() {
+            return waiter::probe_if_heir(own, place);
+        }
+        Engine::probe_if_offered(self, Hash::from_bits(place.queue), Ticket::of(place.ticket));
+    }
+
     fn queues(&self) -> Vec<Queue<K>> {
         let mut queues = Vec::new();
         for Waiting { key, holder, token, waiters } in self.waiting() {

@@ -33,6 +33,12 @@ pub(super) enum TransitionToReleased {
     End,
 }
 
+/// Returns for how long a lease with this term keeps other workers from its item.
+#[inline(always)]
+pub(super) fn granted(term: u64) -> u64 {
+    term.saturating_add(term / 4)
+}
+
 /// A worker that asks for an item.
 #[derive(Clone, Copy)]
 pub(super) struct Asker {

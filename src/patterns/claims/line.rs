@@ -2,20 +2,21 @@
 //!
 //! All are keyed by ticket. Earlier arrivals have smaller tickets.
 
-use core::mem;
 use core::task::Waker;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::claimed::Asker;
+use super::claimed::{Asker, granted};
 use super::groups::Group;
+use crate::stalled::{Probes, Signal};
 
 #[derive(Default)]
 pub(super) struct WorkerLine {
-    waiting: BTreeMap<u64, (Asker, Waker)>,
+    waiting: BTreeMap<u64, (Asker, Signal)>,
     /// Worker numbers and tickets, for ending a worker. A runner's worker cannot be ended, and is not listed.
     by_worker: BTreeSet<(u64, u64)>,
     /// The tickets of requests that fail when the queue is empty.
     until_empty: BTreeSet<u64>,
+    probes: Probes,
 }
 
 impl WorkerLine {
@@ -23,22 +24,48 @@ impl WorkerLine {
         self.waiting.is_empty()
     }
 
+    pub(super) fn contains(&self, ticket: u64) -> bool {
+        self.waiting.contains_key(&ticket)
+    }
+
+    /// Queues a worker, or updates one that waits. Returns the waker that it waited with before.
     #[inline]
-    pub(super) fn join(&mut self, ticket: u64, asker: Asker, until_empty: bool, waker: Waker) {
-        self.waiting.insert(ticket, (asker, waker));
+    pub(super) fn join(
+        &mut self,
+        ticket: u64,
+        asker: Asker,
+        until_empty: bool,
+        waker: Waker,
+        now: u64,
+    ) -> Option<Waker> {
+        if self.is_empty() {
+            self.probes = Probes::since(now);
+        }
         if !asker.is_runner {
             self.by_worker.insert((asker.worker, ticket));
         }
         if until_empty {
             self.until_empty.insert(ticket);
         }
+        let waiter = self.waiting.entry(ticket).or_insert((asker, Signal::NONE));
+        waiter.0 = asker;
+        self.probes.answer(&mut waiter.1, waker, now)
     }
 
     #[inline]
-    pub(super) fn leave(&mut self, ticket: u64) -> Option<Waker> {
-        let (asker, waker) = self.waiting.remove(&ticket)?;
+    pub(super) fn leave(&mut self, ticket: u64) -> Option<Signal> {
+        let (asker, signal) = self.waiting.remove(&ticket)?;
         self.unindex(ticket, asker);
-        Some(waker)
+        Some(signal)
+    }
+
+    /// [Probes](crate::stalled) all workers, after one has missed an item with this term.
+    #[inline]
+    pub(super) fn probe(&mut self, term: u64, now: u64, wakes: &mut Vec<Waker>) {
+        let Some(probe) = self.probes.begin(now, granted(term)) else { return };
+        for (asker, signal) in self.waiting.values_mut() {
+            wakes.extend(probe.send(signal, granted(asker.term)));
+        }
     }
 
     #[inline]
@@ -50,10 +77,10 @@ impl WorkerLine {
     }
 
     #[inline]
-    pub(super) fn pop(&mut self) -> Option<(u64, Asker, Waker)> {
-        let (ticket, (asker, waker)) = self.waiting.pop_first()?;
+    pub(super) fn pop(&mut self) -> Option<(u64, Asker, Signal)> {
+        let (ticket, (asker, signal)) = self.waiting.pop_first()?;
         self.unindex(ticket, asker);
-        Some((ticket, asker, waker))
+        Some((ticket, asker, signal))
     }
 
     #[inline]
@@ -62,18 +89,18 @@ impl WorkerLine {
     }
 
     #[inline]
-    pub(super) fn pop_until_empty(&mut self) -> Option<Waker> {
+    pub(super) fn pop_until_empty(&mut self) -> Option<Signal> {
         self.leave(*self.until_empty.first()?)
     }
 
     #[inline]
-    pub(super) fn pop_of_worker(&mut self, worker: u64) -> Option<Waker> {
+    pub(super) fn pop_of_worker(&mut self, worker: u64) -> Option<Signal> {
         self.leave(self.by_worker.range((worker, 0)..=(worker, u64::MAX)).next()?.1)
     }
 }
 
 /// A producer's places in line. It waits for its group first, so that a full group takes no capacity from the others.
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Tickets {
     pub(super) group: Option<(Group, u64)>,
     pub(super) queue: Option<u64>,
@@ -83,6 +110,13 @@ impl Tickets {
     pub(super) fn is_empty(&self) -> bool {
         self.group.is_none() && self.queue.is_none()
     }
+}
+
+/// Where a request waits.
+#[derive(Clone, Copy)]
+pub(super) enum Place {
+    Worker(u64),
+    Producer(Tickets),
 }
 
 /// A line for each group at which producers wait or have a reservation.
@@ -120,7 +154,7 @@ impl GroupLines {
     pub(super) fn leave(&mut self, group: Group, ticket: u64) -> Option<Waker> {
         let line = self.lines.get_mut(&group)?;
         let waker = line.leave(ticket);
-        if line.is_empty() && line.admitted == 0 {
+        if line.is_empty() && line.admitted.is_empty() {
             self.lines.remove(&group);
         }
         waker
@@ -142,12 +176,12 @@ pub(super) struct ProducerLine {
     waiting: BTreeMap<u64, Waker>,
     /// Producers that were woken and have not pushed yet. Each has a unit of capacity reserved, so that later pushes
     /// cannot overtake it.
-    admitted: usize,
+    admitted: BTreeSet<u64>,
 }
 
 impl ProducerLine {
     pub(super) fn new() -> Self {
-        Self { capacity: usize::MAX, waiting: BTreeMap::new(), admitted: 0 }
+        Self { capacity: usize::MAX, waiting: BTreeMap::new(), admitted: BTreeSet::new() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -158,8 +192,10 @@ impl ProducerLine {
     #[inline]
     pub(super) fn has_room(&self, len: usize, ticket: Option<u64>) -> bool {
         match ticket {
-            Some(ticket) => !self.waiting.contains_key(&ticket),
-            None => len + self.admitted < self.capacity,
+            Some(ticket) if self.admitted.contains(&ticket) => true,
+            Some(ticket) if self.waiting.contains_key(&ticket) => false,
+            // It is new, or was withdrawn.
+            _ => len + self.admitted.len() < self.capacity,
         }
     }
 
@@ -172,17 +208,16 @@ impl ProducerLine {
     /// Removes a producer, and frees its reservation if it has one.
     #[inline]
     pub(super) fn leave(&mut self, ticket: u64) -> Option<Waker> {
-        let waker = self.waiting.remove(&ticket);
-        self.admitted -= usize::from(waker.is_none());
-        waker
+        self.admitted.remove(&ticket);
+        self.waiting.remove(&ticket)
     }
 
     /// Admits as many producers as fit into a queue of `len` items.
     #[inline]
     pub(super) fn admit(&mut self, len: usize, wakes: &mut Vec<Waker>) {
         while self.has_room(len, None) {
-            let Some((_, waker)) = self.waiting.pop_first() else { break };
-            self.admitted += 1;
+            let Some((ticket, waker)) = self.waiting.pop_first() else { break };
+            self.admitted.insert(ticket);
             wakes.push(waker);
         }
     }
@@ -190,7 +225,9 @@ impl ProducerLine {
     /// Admits all producers, so that they find the queue closed.
     #[inline]
     pub(super) fn admit_all(&mut self, wakes: &mut Vec<Waker>) {
-        self.admitted += self.waiting.len();
-        wakes.extend(mem::take(&mut self.waiting).into_values());
+        while let Some((ticket, waker)) = self.waiting.pop_first() {
+            self.admitted.insert(ticket);
+            wakes.push(waker);
+        }
     }
 }

@@ -15,6 +15,7 @@ use std::thread;
 use super::claim::{Claim, Hold};
 use super::claimed::Asker;
 use super::entry::{Outcome, Reserved};
+use super::line::Place;
 use super::shared::WorkerState;
 use super::state::{NoItem, State};
 use crate::id::Token;
@@ -324,8 +325,9 @@ impl<K: Key, T> Future for Next<K, T> {
         if let Poll::Ready(done) = this.ask(&mut Some(cx.waker().clone()), |_| true) {
             return Poll::Ready(done);
         }
-        let time = this.worker.as_ref().expect(OVER).shared.leases.timebase();
-        this.timeout.poll(time, cx).map(|()| this.give_up())
+        let shared = &this.worker.as_ref().expect(OVER).shared;
+        let withdrawal = || Some(shared.withdrawal(Place::Worker(this.ticket?)));
+        this.timeout.poll_queued(shared.leases.timebase(), cx, withdrawal).map(|()| this.give_up())
     }
 }
 

@@ -8,7 +8,7 @@ use core::time::Duration;
 use super::entry::Item;
 use super::error::PushError;
 use super::item::PushOptions;
-use super::line::Tickets;
+use super::line::{Place, Tickets};
 use super::shared::{Owner, Shared};
 use super::state::Rejected;
 use crate::key::Key;
@@ -70,8 +70,9 @@ pub(super) fn try_push<K: Key, T>(
 /// If it is dropped before it completes, the item is dropped and was not pushed. Use [`timeout`](Self::timeout) to get
 /// the item back.
 ///
-/// As with a fair lock, a push that stays alive but is no longer polled keeps its room once its turn has come, even past its
-/// timeout. So a loop over `buffer_unordered` pushes can deadlock if its body waits for another push. Spawn the pushes instead.
+/// As with a fair lock, a push that stays alive but is no longer polled keeps its room once its turn has come, until its
+/// timeout if it has one. So a loop over `buffer_unordered` pushes can deadlock if its body waits for another push. Spawn the
+/// pushes instead.
 ///
 /// # Panics
 ///
@@ -143,7 +144,9 @@ impl<K: Key, T> Future for Push<K, T> {
             }
             done => return Poll::Ready(done.map_err(|(_, error)| error)),
         }
-        this.timeout.poll(this.queue.0.leases.timebase(), cx).map(|()| this.give_up())
+        let shared = &this.queue.0;
+        let withdrawal = || Some(shared.withdrawal(Place::Producer(this.tickets)));
+        this.timeout.poll_queued(shared.leases.timebase(), cx, withdrawal).map(|()| this.give_up())
     }
 }
 

@@ -11,6 +11,7 @@ use std::hash::{BuildHasher, Hash};
 
 use super::deferred::{Deferred, Leftover};
 use super::entry::{ClaimId, Entry, Item};
+use super::line::Place;
 use super::state::State;
 use crate::collections::key_index::Search;
 use crate::key::Key;
@@ -37,6 +38,8 @@ pub(super) struct Shared<K: Key, T> {
     on_timer: Waker,
     /// Returns a waker that makes a claim due.
     on_end: fn(Weak<Self>, ClaimId) -> Waker,
+    /// Returns a waker that withdraws a request.
+    on_timeout: fn(Weak<Self>, Place) -> Waker,
     /// Has another thread drop items. It is a pointer, as only `new` knows that they are `Send`.
     drop_later: fn(Items<K, T>),
     own: Weak<Self>,
@@ -82,12 +85,22 @@ impl<K: Key, T> Shared<K, T> {
                 let end = move |it: &Arc<Self>| it.change_now(|state| state.end_watching(id));
                 weak_waker(shared, end, Self::drop_items)
             },
+            on_timeout: |shared, place| {
+                let withdraw =
+                    move |it: &Arc<Self>| drop(it.change_now(|state| state.withdraw(place)));
+                weak_waker(shared, withdraw, Self::drop_items)
+            },
             drop_later: |items| destructors::delegate(Box::new(|| drop_each(items))),
             own: weak.clone(),
             leases,
         });
         shared.leases.timebase().close_signal().listen(Arc::downgrade(&shared) as _);
         shared
+    }
+
+    /// Returns a waker that takes a request out of its line, for its timeout.
+    pub(super) fn withdrawal(&self, place: Place) -> Waker {
+        (self.on_timeout)(self.own.clone(), place)
     }
 
     fn check_on_timer(&self) {

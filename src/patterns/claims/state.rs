@@ -30,9 +30,9 @@ mod ending;
 mod expiry;
 mod queueing;
 
+use core::mem;
 use core::task::Waker;
 use core::time::Duration;
-use core::{iter, mem};
 use std::collections::BTreeMap;
 
 use super::backlog::Backlog;
@@ -218,17 +218,23 @@ impl<K: Key, T> State<K, T> {
     /// Reserves ready items and free capacity for those that wait, and wakes those that have nothing to wait for.
     pub(super) fn serve(&mut self) {
         while self.backlog.has_ready() && !self.is_stopped {
-            let Some((ticket, asker, waker)) = self.waiting.pop() else { break };
-            let id = self.reserve_first(ticket, asker);
+            let Some((ticket, asker, signal)) = self.waiting.pop() else { break };
+            // A stalled worker is skipped, and asks again when it is polled.
+            let Some(longest) = signal.offer(self.now, u64::MAX) else { continue };
+            let id = self.reserve_first(ticket, asker, longest);
             self.offers.insert(ticket, id);
-            self.wakes.push(waker);
+            self.wakes.extend(signal.into_waker());
         }
         // The workers of a batch that is stuck ask again, and so end it.
         let is_stuck = self.is_batch_stuck(true);
         if self.is_over() || is_stuck && self.is_closed {
-            self.wakes.extend(iter::from_fn(|| self.waiting.pop()).map(|(_, _, waker)| waker));
+            while let Some((_, _, signal)) = self.waiting.pop() {
+                self.wakes.extend(signal.into_waker());
+            }
         } else if self.len() == 0 || is_stuck {
-            self.wakes.extend(iter::from_fn(|| self.waiting.pop_until_empty()));
+            while let Some(signal) = self.waiting.pop_until_empty() {
+                self.wakes.extend(signal.into_waker());
+            }
         }
         self.producers.admit(self.len(), &mut self.wakes);
         if self.claimed_count == 0 && !self.drains.is_empty() {

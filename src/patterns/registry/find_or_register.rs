@@ -208,8 +208,10 @@ impl<K: Key, V: Send + Sync + 'static> FindOrRegister<K, V> {
         // 1. Ask for the lease, or collect it.
         match Pin::new(&mut race.register).poll(cx) {
             Poll::Ready(Ok(owned)) => return Poll::Ready(Ok(FoundOrRegistered::Registered(owned))),
-            // A rival's entry may have appeared meanwhile.
             Poll::Ready(Err(error)) => {
+                // It may have been withdrawn.
+                self.timeout.check(&**race.find.timebase());
+                // A rival's entry may have appeared meanwhile.
                 return Poll::Ready(
                     race.find.valid_entry().map(FoundOrRegistered::Found).ok_or(error),
                 );
@@ -223,7 +225,9 @@ impl<K: Key, V: Send + Sync + 'static> FindOrRegister<K, V> {
                 found.map(FoundOrRegistered::Found).map_err(|_| AcquireError::Closed),
             );
         }
-        self.timeout.poll(race.find.timebase(), cx).map(|()| Err(AcquireError::TimedOut))
+        let timed_out =
+            self.timeout.poll_queued(race.find.timebase(), cx, || race.register.withdrawal());
+        timed_out.map(|()| Err(AcquireError::TimedOut))
     }
 }
 

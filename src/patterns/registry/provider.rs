@@ -3,7 +3,7 @@
 use core::future::{self, Future};
 use core::ops::{Deref, DerefMut};
 use core::pin::{Pin, pin};
-use core::task::{Context, Poll, ready};
+use core::task::{Context, Poll, Waker, ready};
 use core::time::Duration;
 use core::{array, fmt};
 
@@ -194,6 +194,11 @@ impl<K: Key, V: Send + Sync + 'static> Register<K, V> {
             None => Ok(provider.holder.acquire(key)),
         };
         Self { provider, acquire, value: Some(value) }
+    }
+
+    /// See [`Acquire::withdrawal`].
+    pub(super) fn withdrawal(&self) -> Option<Waker> {
+        self.acquire.as_ref().ok()?.withdrawal()
     }
 
     /// Sets the timeout, counted from the first poll. Default: no limit.

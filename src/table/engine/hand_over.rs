@@ -4,7 +4,8 @@
 //!
 //! 1. Before the lock: make the report of the end, and clone the key if the slot cannot be granted again. A key's code
 //!    may panic, or use the table.
-//! 2. Lock the queues, and find the first waiter. If there is none, end the lease as usual.
+//! 2. Lock the queues, and find the first waiter. If there is none, end the lease as usual. If the lease has expired
+//!    before its waiter collected it, [probe](crate::stalled) the others first.
 //! 3. Exchange the word: a lease with the next stamp, until the first waiter's deadline.
 //! 4. Store the holder, put the handle into the waiter's entry, and take the entry out of the queue.
 //! 5. Unlock. The waiter is woken when the caller's pin is over.
@@ -19,6 +20,7 @@ use core::task::Waker;
 use crate::counters::measures::Measure;
 use crate::counters::stripes::Counter;
 use crate::key::Key;
+use crate::sync::pin::Pinned;
 use crate::sync::seq_cst;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::WakeOnDrop;
@@ -29,7 +31,7 @@ use crate::table::store::handle::{GrantId, Handle, NewGrant};
 use crate::table::store::hash::Hash;
 use crate::table::store::memory::grant_times;
 use crate::table::store::slot_ref::{SlotPtr, SlotRef};
-use crate::table::store::word::{Cause, DEADLINE_MAX, STAMP_MAX, past};
+use crate::table::store::word::{Cause, DEADLINE_MAX, STAMP_MAX, Word, past};
 use crate::table::waiting::queues::{AnyKey, FirstWaiter, Queues, Serial};
 
 /// A hand-over that is not finished: the exchange is made, and the rest is left to do. The end of the lease is reported
@@ -119,7 +121,7 @@ struct GrantedWaiter {
     id: GrantId,
     /// Whether the copy of the page has the new holder, if the page is being replaced.
     recorded: bool,
-    signal: Waker,
+    signal: Option<Waker>,
     /// The key of the queue if it was an orphan. Dropped when the lock is free.
     _key: Option<AnyKey>,
 }
@@ -196,7 +198,9 @@ impl<K: Key> Shard<K> {
         ctx: &Ctx<'_, K, S>,
     ) -> Then<'_, K> {
         let GrantedWaiter { deadline, id, recorded, signal, _key } = granted;
-        ctx.pinned.wake_later(WakeOnDrop::new(signal));
+        if let Some(waker) = signal {
+            ctx.pinned.wake_later(WakeOnDrop::new(waker));
+        }
         if found.page.due.is_after(past(deadline)) {
             self.due_pages.add(found.page, past(deadline));
         }
@@ -219,7 +223,10 @@ impl<K: Key> Shard<K> {
         let time = page.time(ctx.now);
         // 2. Find the first waiter.
         let mut queues = self.queues.lock();
-        let Some(first) = queues.first(slot.identity(), orphan) else {
+        if matches!(ending, Some(Cause::Expired)) {
+            probe_if_uncollected(&mut queues, slot.identity(), word, ctx.now, ctx.pinned);
+        }
+        let Some(first) = queues.first(slot.identity(), orphan, ctx.now) else {
             let next = match ending {
                 Some(cause) => slot.ended(word, time, cause),
                 None => word.unwaited(),
@@ -237,7 +244,7 @@ impl<K: Key> Shard<K> {
             }
             return LockedOutcome::Buried(queues.orphan(first, key.clone()), first.hash);
         }
-        let deadline = time.saturating_add(first.request.ticks);
+        let deadline = time.saturating_add(first.offer);
         if deadline > DEADLINE_MAX {
             return LockedOutcome::OutOfRange;
         }
@@ -343,6 +350,15 @@ impl<K: Key> Shard<K> {
         if let Some(found) = self.find_identity(id.hash, identity, ctx) {
             found.page.slot(found.index).record_holder_in_copy(stamp, id.holder);
         }
+    }
+}
+
+/// Probes the waiters of a slot, if its expired lease was an offer to one of them. They are woken when the pin ends.
+#[cold]
+fn probe_if_uncollected(queues: &mut Queues, identity: u64, word: Word, now: u64, pinned: &Pinned) {
+    let Some(heir) = queues.heir_of(identity, word.stamp()) else { return };
+    for waker in queues.probe_behind(heir, now) {
+        pinned.wake_later(WakeOnDrop::new(waker));
     }
 }
 

@@ -9,7 +9,6 @@
 
 use core::borrow::Borrow;
 use core::hash::BuildHasher;
-use core::mem;
 use core::task::Waker;
 
 use crate::clock::Clock;
@@ -19,6 +18,7 @@ use crate::id::HolderId;
 use crate::key::Key;
 use crate::key::into_key::IntoKey;
 use crate::sync::panics;
+use crate::sync::wake::WakeOnDrop;
 use crate::table::engine::grant::Attempt;
 use crate::table::engine::state::Engine;
 use crate::table::store::handle::Handle;
@@ -161,13 +161,19 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     #[cold]
     fn poll_outcome_with(&self, hash: Hash, ticket: Ticket, waker: &Waker) -> WaitOutcome {
         // A waker is the user's code: it is cloned before the lock is taken, and the old one is dropped after.
-        let mut signal = waker.clone();
-        let mut queues = self.shard(hash).queues.lock();
-        if let Some(stored) = queues.signal(ticket) {
-            mem::swap(stored, &mut signal);
-            return Err(NotGranted::Waiting);
-        }
-        queues.collect(ticket)
+        let waker = waker.clone();
+        // The clock may panic too, so it is read while the waiter still has its ticket.
+        let now = self.clock.now();
+        let (outcome, unused) = self.shard(hash).queues.lock().park(ticket, waker, now);
+        panics::catch(|| drop(unused));
+        outcome
+    }
+
+    /// [Probes](crate::stalled) the other waiters, if one that is about to be withdrawn has an offer.
+    pub(crate) fn probe_if_offered(&self, hash: Hash, ticket: Ticket) {
+        let now = self.clock.now();
+        let wakers = self.shard(hash).queues.lock().probe_behind(ticket, now);
+        wakers.into_iter().map(WakeOnDrop::new).for_each(drop);
     }
 
     /// Takes a waiter out of its queue, and returns what had become of it by then.

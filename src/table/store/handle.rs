@@ -101,6 +101,11 @@ impl Handle {
         self.id.token
     }
 
+    /// Returns the identity of the lease's slot.
+    pub(crate) fn identity(&self) -> u64 {
+        self.identity
+    }
+
     pub(crate) fn holder(&self) -> HolderId {
         self.id.holder
     }

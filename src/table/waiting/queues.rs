@@ -14,6 +14,7 @@ use slab::Slab;
 
 use crate::collections::positions::Positions;
 use crate::id::HolderId;
+use crate::stalled::{Probes, Signal};
 use crate::sync::std_arc::Arc;
 use crate::table::store::handle::Handle;
 use crate::table::store::hash::Hash;
@@ -73,6 +74,10 @@ struct Queue {
     first: u32,
     last: u32,
     len: u32,
+    /// The waiter that was granted the resource last, and the length of its leases. It may have collected that.
+    heir: u32,
+    heir_ticks: u64,
+    probes: Probes,
 }
 
 /// The key of an orphan. Its type is erased, so that the queues are compiled once and not for each key type.
@@ -115,6 +120,8 @@ impl Default for Queues {
 #[derive(Clone, Copy)]
 pub(crate) struct FirstWaiter {
     pub(crate) request: Request,
+    /// For how many ticks the resource is offered to it.
+    pub(crate) offer: u64,
     pub(crate) hash: Hash,
     /// Whether others wait behind it.
     pub(crate) more: bool,
@@ -134,23 +141,25 @@ impl Queues {
         identity: u64,
         hash: Hash,
         request: Request,
-        signal: Waker,
+        waker: Waker,
     ) -> Ticket {
         let of = self.find(identity).unwrap_or_else(|| self.add(identity, hash));
         let queue = &mut self.queues[of];
         let previous = if queue.len == 0 { NO_WAITER } else { queue.last };
         let index = self.waiters.insert(Waiter {
             request,
-            signal,
+            signal: Signal::Parked(waker),
             queue: to_u32(of),
             previous,
             next: NO_WAITER,
         });
         queue.last = index;
         queue.len += 1;
-        match previous {
-            NO_WAITER => queue.first = index,
-            previous => self.waiters[previous].next = index,
+        if previous == NO_WAITER {
+            queue.first = index;
+            queue.probes = Probes::since(request.now);
+        } else {
+            self.waiters[previous].next = index;
         }
         Ticket(index)
     }
@@ -162,7 +171,17 @@ impl Queues {
             self.purge();
         }
         let serial = self.next_serial();
-        let queue = self.queues.insert(Queue { serial, hash, identity, first: 0, last: 0, len: 0 });
+        let queue = self.queues.insert(Queue {
+            serial,
+            hash,
+            identity,
+            first: 0,
+            last: 0,
+            len: 0,
+            heir: NO_WAITER,
+            heir_ticks: 0,
+            probes: Probes::default(),
+        });
         self.by_identity.insert(identity, queue);
         queue
     }
@@ -204,28 +223,77 @@ impl Queues {
     }
 
     /// Returns the first waiter for the resource in a slot. If the slot has no waiters, returns the first one in the
-    /// orphan that the slot was made for.
+    /// orphan that the slot was made for. Skips [stalled](crate::stalled) waiters.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(crate) fn first(&self, identity: u64, orphan: Option<Serial>) -> Option<FirstWaiter> {
+    pub(crate) fn first(
+        &mut self,
+        identity: u64,
+        orphan: Option<Serial>,
+        now: u64,
+    ) -> Option<FirstWaiter> {
         let own = self.find(identity).filter(|&queue| self.queues[queue].len > 0);
         let index = own.or_else(|| self.orphans[self.find_orphan(orphan?)?].queue.into())?;
-        let queue = &self.queues[index];
-        // All waiters of an orphan may have left.
-        (queue.len > 0).then(|| {
-            let request = self.waiters[queue.first].request;
-            FirstWaiter { request, hash: queue.hash, more: queue.len > 1, queue: index }
-        })
+        loop {
+            let Queue { first, len, hash, .. } = self.queues[index];
+            // All waiters may have left or been skipped.
+            if len == 0 {
+                return None;
+            }
+            let Waiter { request, ref signal, .. } = self.waiters[first];
+            match signal.offer(now, request.ticks) {
+                Some(offer) => {
+                    return Some(FirstWaiter { request, offer, hash, more: len > 1, queue: index });
+                }
+                None => self.skip(first),
+            }
+        }
     }
 
-    /// Takes the first waiter out of its queue, and gives it its lease. Returns the signal that wakes it.
+    /// Has a waiter ask again, which was woken already.
+    #[cold]
+    fn skip(&mut self, index: u32) {
+        self.finish(index, Err(NotGranted::AskAgain));
+    }
+
+    /// Takes the first waiter out of its queue, and gives it its lease. Returns its waker, unless it was woken already.
     #[inline(always)]
-    pub(crate) fn grant(&mut self, first: FirstWaiter, handle: Handle) -> Waker {
-        self.finish(self.queues[first.queue].first, Ok(handle))
+    pub(crate) fn grant(&mut self, first: FirstWaiter, handle: Handle) -> Option<Waker> {
+        let queue = &mut self.queues[first.queue];
+        let heir = queue.first;
+        queue.heir = heir;
+        queue.heir_ticks = first.request.ticks;
+        self.finish(heir, Ok(handle))
     }
 
-    /// Takes a waiter out of its queue, and stores its outcome. Returns its signal.
+    /// Returns the waiter that has yet to collect the lease with a stamp in a slot.
+    pub(crate) fn heir_of(&self, identity: u64, stamp: u64) -> Option<Ticket> {
+        let heir = self.queues[self.find(identity)?].heir;
+        let offer = self.waiters.offer(heir)?;
+        (offer.identity() == identity && offer.word().stamp() == stamp).then_some(Ticket(heir))
+    }
+
+    /// Probes the waiters behind one that has missed the latest offer of its queue. Returns their wakers.
+    #[cold]
+    pub(crate) fn probe_behind(&mut self, Ticket(heir): Ticket, now: u64) -> Vec<Waker> {
+        let mut wakers = Vec::new();
+        let queue = self.waiters.offer(heir).and_then(|offer| self.find(offer.identity()));
+        if let Some(queue) = queue.map(|index| &mut self.queues[index])
+            && queue.heir == heir
+            && let Some(probe) = queue.probes.begin(now, queue.heir_ticks)
+        {
+            let mut index = queue.first;
+            for _ in 0..queue.len {
+                let waiter = &mut self.waiters[index];
+                wakers.extend(probe.send(&mut waiter.signal, waiter.request.ticks));
+                index = waiter.next;
+            }
+        }
+        wakers
+    }
+
+    /// Takes a waiter out of its queue, and stores its outcome. Returns its waker, unless it was woken already.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    fn finish(&mut self, index: u32, outcome: WaitOutcome) -> Waker {
+    fn finish(&mut self, index: u32, outcome: WaitOutcome) -> Option<Waker> {
         let Waiter { queue, previous, next, signal, .. } = self.waiters.finish(index, outcome);
         let queue = &mut self.queues[queue as usize];
         queue.len -= 1;
@@ -238,13 +306,27 @@ impl Queues {
                 next => self.waiters[next].previous = previous,
             }
         }
-        signal
+        signal.into_waker()
     }
 
     /// Returns the signal of a waiter, or `None` if it has an outcome.
     #[inline]
-    pub(crate) fn signal(&mut self, ticket: Ticket) -> Option<&mut Waker> {
-        Some(&mut self.waiters.get_mut(ticket.0)?.signal)
+    pub(crate) fn signal(&mut self, ticket: Ticket) -> Option<&Signal> {
+        Some(&self.waiters.get_mut(ticket.0)?.signal)
+    }
+
+    /// Gives a waiter a new waker, unless it has an outcome. Returns its outcome, and a waker to drop.
+    pub(crate) fn park(
+        &mut self,
+        ticket: Ticket,
+        waker: Waker,
+        now: u64,
+    ) -> (WaitOutcome, Option<Waker>) {
+        let Some(waiter) = self.waiters.get_mut(ticket.0) else {
+            return (self.collect(ticket), Some(waker));
+        };
+        let probes = &mut self.queues[waiter.queue as usize].probes;
+        (Err(NotGranted::Waiting), probes.answer(&mut waiter.signal, waker, now))
     }
 
     /// Removes a waiter, whether it still waits or not. Returns its outcome, and its signal to drop.
@@ -252,7 +334,7 @@ impl Queues {
     pub(crate) fn remove(&mut self, ticket: Ticket) -> (WaitOutcome, Option<Waker>) {
         let waits = self.signal(ticket).is_some();
         let signal = waits.then(|| self.finish(ticket.0, Err(NotGranted::Waiting)));
-        (self.collect(ticket), signal)
+        (self.collect(ticket), signal.flatten())
     }
 
     /// Removes a waiter that has an outcome. Its signal was taken out when it was woken.
@@ -353,7 +435,7 @@ impl Queues {
         while next != NO_WAITER {
             let waiter = self.waiters.finish(next, Err(why));
             next = waiter.next;
-            signals.push(waiter.signal);
+            signals.extend(waiter.signal.into_waker());
         }
         signals
     }

@@ -2,9 +2,9 @@
 
 use core::mem;
 use core::ops::{Index, IndexMut};
-use core::task::Waker;
 
 use crate::id::HolderId;
+use crate::stalled::Signal;
 use crate::table::store::handle::Handle;
 
 /// A request for a lease.
@@ -29,14 +29,14 @@ pub(crate) enum NotGranted {
     Waiting,
     /// The table was closed.
     Closed,
-    /// Its resource could not get another slot: the waiter must ask again.
+    /// It was skipped, or its resource could not get another slot: the waiter must ask again.
     AskAgain,
 }
 
 /// A request in a queue.
 pub(crate) struct Waiter {
     pub(crate) request: Request,
-    pub(crate) signal: Waker,
+    pub(crate) signal: Signal,
     /// The index of its queue.
     pub(crate) queue: u32,
     /// Stale in the first waiter, so that a hand-over does not touch the second one's cache line.
@@ -127,6 +127,12 @@ impl Waiters {
     pub(crate) fn get_mut(&mut self, index: u32) -> Option<&mut Waiter> {
         let WaiterEntry::Waiting(waiter) = &mut self.entries[index as usize] else { return None };
         Some(waiter)
+    }
+
+    /// Returns the lease that was granted to a waiter, until that collects it. The index may be stale.
+    pub(crate) fn offer(&self, index: u32) -> Option<&Handle> {
+        let WaiterEntry::Done(outcome) = self.entries.get(index as usize)? else { return None };
+        outcome.as_ref().ok()
     }
 
     /// Replaces a waiter by its outcome. The caller unlinks it.

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use leasehold::{Acquire, AcquireError, Cause, Lease};
 
 use super::{LIMIT, LONGEST, OLD, RECLAIMED, TERM, TICK, World};
-use crate::support::explore;
+use crate::support::{Outcomes, explore};
 
 #[derive(Default)]
 pub(super) struct Flag(AtomicBool);
@@ -114,7 +114,77 @@ fn a_waiter_leaves_during_a_hand_over() {
     });
 }
 
-/// The same if another thread ends the first waiter's holder while the waiter collects its lease.
+/// The first waiter lets its offer lapse. While the sweeper probes the others, the second one collects the key and releases it, and
+/// the last one is polled. That one keeps its place if it has answered, so only the stalled third is skipped.
+fn probe_against_a_poll_and_a_release(world: World, outcomes: &Outcomes) {
+    let lease = world.take(1);
+    let [_lapses, mut cid, _stalled, mut eve] =
+        ["bob", "cid", "dan", "eve"].map(|name| Task::waiting(&world, name));
+    drop(lease);
+    world.clock.advance(RECLAIMED);
+    let worker = world.clone();
+    let run = move || {
+        let has_worked = cid.run().map(|lease| worker.work(lease.unwrap())).is_some();
+        // A spurious poll, which may come before the probe.
+        eve.woken.0.store(true, Relaxed);
+        assert!(eve.run().is_none());
+        (has_worked, cid, eve)
+    };
+    let ((), (has_worked, cid, mut eve)) = outcomes.race_two(world.sweeper(), run);
+    outcomes.reach(if has_worked { "released at once" } else { "released later" });
+    if !has_worked {
+        world.work(cid.granted());
+    }
+    assert!(eve.run().is_none());
+
+    // The offer to the third ends a margin before a whole lease would.
+    world.clock.advance(RECLAIMED - TERM / 8);
+    world.sweeper()();
+    world.work(eve.granted());
+}
+
+#[test]
+fn a_probe_against_a_poll_and_a_release() {
+    explore(2, &["released at once", "released later"], |outcomes| {
+        probe_against_a_poll_and_a_release(World::new(), outcomes);
+    });
+}
+
+#[test]
+fn a_probe_in_the_table_against_a_poll_and_a_release() {
+    explore(2, &["released at once", "released later"], |outcomes| {
+        probe_against_a_poll_and_a_release(World::with(|table| table.clone().into()), outcomes);
+    });
+}
+
+/// The sweeper withdraws a waiter while that is handed the key and polled. Either way the next waiter gets the key.
+#[test]
+fn a_withdrawal_against_a_release_and_a_poll() {
+    explore(2, &["granted", "timed out"], |outcomes| {
+        let world = World::new();
+        let lease = world.take(1);
+        let mut bob = Task::new(world.holder("bob").acquire(1).timeout(TICK));
+        assert!(bob.run().is_none());
+        let cid = Task::waiting(&world, "cid");
+        world.clock.advance(2 * TICK);
+        let worker = world.clone();
+        let run = move || {
+            worker.work(lease);
+            (bob.run(), bob)
+        };
+        let ((), (early, mut bob)) = outcomes.race_two(world.sweeper(), run);
+        let result = early.or_else(|| bob.run()).expect("it was woken");
+        outcomes.reach(if result.is_ok() { "granted" } else { "timed out" });
+        assert!(matches!(
+            result.map(|lease| world.work(lease)),
+            Ok(()) | Err(AcquireError::TimedOut)
+        ));
+        world.work(cid.granted());
+        assert_balanced(&world, 2..=3);
+    });
+}
+
+/// The second waiter is woken if another thread ends the first waiter's holder while the waiter collects its lease.
 #[test]
 fn the_end_of_a_holder_against_its_heir() {
     explore(3, &["rejected", "ended"], |outcomes| {

@@ -10,9 +10,11 @@ use leasehold::{Holder, Key, Lease, Token};
 
 use super::{PROMISE, cluster, extended};
 use crate::support::schedules::{Draw, for_seeds, full};
-use crate::support::{TERM, Task, World};
+use crate::support::{TERM, Task, World, stalls};
 
 const PERMITS: usize = 3;
+/// In ticks.
+const SECOND: u64 = 1_000_000;
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Kind {
@@ -79,13 +81,16 @@ impl<K: Key> Held<K> {
     }
 }
 
-/// A request in the model. Times are seconds, and `eighth` is an eighth of its term.
+/// A request in the model. Times are ticks, and `eighth` is an eighth of its term.
 #[derive(Clone, Copy)]
 struct Entry {
     id: usize,
     kind: Kind,
     eighth: u64,
     deadline: u64,
+    is_collected: bool,
+    /// When it is skipped, if it has a probe to answer.
+    due: Option<u64>,
 }
 
 #[derive(Default)]
@@ -93,31 +98,57 @@ struct Model {
     now: u64,
     granted: Vec<Entry>,
     queue: VecDeque<Entry>,
+    /// When the queue has begun, probed or had an answer.
+    active_at: u64,
 }
 
 impl Model {
+    /// Reclaims the expired grants, earliest first.
+    fn expire(&mut self) {
+        while let Some(&first) = self.granted.iter().min_by_key(|it| it.deadline)
+            && first.deadline < self.now
+        {
+            if !first.is_collected && stalls::may_probe(self.active_at, self.now, 10 * first.eighth)
+            {
+                self.active_at = self.now;
+                for waiter in &mut self.queue {
+                    waiter.due = stalls::due(waiter.due, self.now, 10 * waiter.eighth);
+                }
+            }
+            self.remove(first.id);
+        }
+    }
+
     fn settle(&mut self) {
-        self.granted.retain(|it| it.deadline >= self.now);
-        while self.queue.front().is_some_and(|next| match next.kind {
-            Kind::Permit => self.granted.len() < PERMITS,
-            Kind::Shared => self.granted.iter().all(|it| it.kind == Kind::Shared),
-            Kind::Exclusive => self.granted.is_empty(),
-        }) {
-            let next = self.queue.pop_front().unwrap();
-            self.granted.push(Entry { deadline: self.now + 10 * next.eighth, ..next });
+        while let Some(&next) = self.queue.front() {
+            let has_room = match next.kind {
+                Kind::Permit => self.granted.len() < PERMITS,
+                Kind::Shared => self.granted.iter().all(|it| it.kind == Kind::Shared),
+                Kind::Exclusive => self.granted.is_empty(),
+            };
+            match stalls::offer(next.due, self.now, 10 * next.eighth) {
+                Some(_) if !has_room => return,
+                Some(offer) => self.granted.push(Entry { deadline: self.now + offer, ..next }),
+                None => {}
+            }
+            self.queue.pop_front();
         }
     }
 
     fn remove(&mut self, id: usize) {
+        let count = self.granted.len() + self.queue.len();
         self.granted.retain(|it| it.id != id);
         self.queue.retain(|it| it.id != id);
-        self.settle();
+        if self.granted.len() + self.queue.len() < count {
+            self.settle();
+        }
     }
 
     fn renew(&mut self, id: usize) -> bool {
         let valid =
             self.granted.iter_mut().find(|it| it.id == id && it.deadline > self.now + it.eighth);
         let Some(entry) = valid else { return false };
+        entry.is_collected = true;
         if entry.deadline < self.now + 9 * entry.eighth {
             entry.deadline = self.now + 10 * entry.eighth;
         }
@@ -126,10 +157,17 @@ impl Model {
 
     /// Returns whether a poll yields the lease. A request that is new, or has slept through its grant, joins the queue.
     fn poll(&mut self, entry: Entry) -> bool {
-        if !self.renew(entry.id) && self.queue.iter().all(|it| it.id != entry.id) {
+        if let Some(waiter) = self.queue.iter_mut().find(|it| it.id == entry.id) {
+            if waiter.due.take().is_some() {
+                self.active_at = self.now;
+            }
+        } else if !self.renew(entry.id) {
             self.remove(entry.id);
             self.queue.push_back(entry);
-            self.settle();
+            if self.queue.len() == 1 {
+                self.active_at = self.now;
+                self.settle();
+            }
         }
         self.renew(entry.id)
     }
@@ -149,11 +187,14 @@ fn in_process_leases_follow_the_model() {
                     let entry = Entry {
                         id,
                         kind: Kind::draw(seed, &mut rng),
-                        eighth: rng.u64(1..4),
+                        // No two deadlines are equal, as the order of their expiries is not defined.
+                        eighth: rng.u64(1..4) * SECOND + 100 * id as u64,
                         deadline: 0,
+                        is_collected: false,
+                        due: None,
                     };
                     let holder =
-                        world.leases.holder("worker", Duration::from_secs(8 * entry.eighth));
+                        world.leases.holder("worker", Duration::from_micros(8 * entry.eighth));
                     let mut task = Held::request(holder, 1, entry.kind);
                     polled = Some((task.poll(), entry, task));
                 }
@@ -169,8 +210,8 @@ fn in_process_leases_follow_the_model() {
                 _ => {
                     let seconds = rng.u64(..8);
                     world.jump(Duration::from_secs(seconds));
-                    model.now += seconds;
-                    model.settle();
+                    model.now += seconds * SECOND;
+                    model.expire();
                 }
             }
             if let Some((result, entry, task)) = polled {

@@ -4,6 +4,8 @@ use std::collections::VecDeque;
 
 use leasehold::table::TryAcquireError;
 
+use crate::support::stalls;
+
 /// The state of a lease that has not ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stand {
@@ -30,12 +32,16 @@ pub(crate) struct Wish {
     pub(crate) holder: u64,
     pub(crate) ticks: u64,
     pub(crate) since: u64,
+    /// When it is skipped, if it has a probe to answer.
+    due: Option<u64>,
 }
 
 #[derive(Default, Debug)]
 pub(crate) struct Resource {
     pub(crate) lease: Option<Lease>,
     pub(crate) queue: VecDeque<Wish>,
+    /// When the queue has begun, probed or had an answer.
+    active_at: u64,
 }
 
 /// Where a future is: in a queue, or with a result that it has not returned yet.
@@ -115,16 +121,36 @@ impl Model {
         grant
     }
 
-    /// Ends the lease. The first waiter is granted the next one, and woken. The others are not woken.
+    /// Ends the lease. The first waiter that is not stalled is granted the next one, and woken. The others are not woken.
     fn end(&mut self, key: usize) {
         self.resources[key].lease = None;
-        if let Some(first) = self.resources[key].queue.pop_front() {
-            let grant = self.grant(key, first.holder, first.ticks);
+        while let Some(first) = self.resources[key].queue.pop_front() {
+            let Some(offer) = stalls::offer(first.due, self.now, first.ticks) else {
+                self.futures[first.future].place = Place::None;
+                continue;
+            };
+            let grant = self.grant(key, first.holder, offer);
             self.hand_overs += 1;
             let future = &mut self.futures[first.future];
             future.place = Place::Granted(key, grant);
-            future.wakes += 1;
+            future.wakes += u64::from(first.due.is_none());
+            return;
         }
+    }
+
+    /// Ends a lease that has expired. If its future has not returned it, all waiters are probed first.
+    fn expire(&mut self, key: usize) {
+        let Resource { lease, queue, active_at } = &mut self.resources[key];
+        let place = lease.map(|lease| Place::Granted(key, lease.grant));
+        let heir = self.futures.iter().find(|future| Some(future.place) == place);
+        if heir.is_some_and(|heir| stalls::may_probe(*active_at, self.now, heir.ticks)) {
+            *active_at = self.now;
+            for wish in queue {
+                self.futures[wish.future].wakes += u64::from(wish.due.is_none());
+                wish.due = stalls::due(wish.due, self.now, wish.ticks);
+            }
+        }
+        self.end(key);
     }
 
     /// Returns the error for a request that needs a new slot, if there is no room: resources with a lease take up room.
@@ -145,9 +171,9 @@ impl Model {
             return Asked::Not(TryAcquireError::Closed);
         }
         loop {
-            let Resource { lease, queue } = &self.resources[key];
+            let Resource { lease, queue, .. } = &self.resources[key];
             match lease {
-                Some(lease) if self.now > lease.deadline && !queue.is_empty() => self.end(key),
+                Some(lease) if self.now > lease.deadline && !queue.is_empty() => self.expire(key),
                 Some(lease) if self.now <= lease.deadline => return Asked::Held,
                 Some(_) => return Asked::Granted(self.grant(key, holder, ticks)),
                 None => {
@@ -230,7 +256,7 @@ impl Model {
     pub(crate) fn sweep(&mut self) {
         for key in 0..self.resources.len() {
             if self.resources[key].lease.is_some_and(|lease| self.now > lease.deadline) {
-                self.end(key);
+                self.expire(key);
             }
         }
     }
@@ -241,7 +267,7 @@ impl Model {
             for wish in resource.queue.drain(..) {
                 let future = &mut self.futures[wish.future];
                 future.place = Place::Closed;
-                future.wakes += 1;
+                future.wakes += u64::from(wish.due.is_none());
             }
         }
     }
@@ -266,7 +292,14 @@ impl Model {
         loop {
             let Future { holder, ticks, key, place, .. } = self.futures[n];
             match place {
-                Place::Waits(_) => return Polled::Pending,
+                Place::Waits(key) => {
+                    let Resource { queue, active_at, .. } = &mut self.resources[key];
+                    let wish = queue.iter_mut().find(|wish| wish.future == n).unwrap();
+                    if wish.due.take().is_some() {
+                        *active_at = self.now.max(*active_at);
+                    }
+                    return Polled::Pending;
+                }
                 Place::Closed => {
                     self.futures[n].place = Place::None;
                     return Polled::Not(TryAcquireError::Closed);
@@ -283,8 +316,12 @@ impl Model {
                     Asked::Granted(grant) => return Polled::Granted(grant),
                     Asked::Held => {
                         self.waits += 1;
-                        let wish = Wish { future: n, holder, ticks, since: self.now };
-                        self.resources[key].queue.push_back(wish);
+                        let wish = Wish { future: n, holder, ticks, since: self.now, due: None };
+                        let resource = &mut self.resources[key];
+                        if resource.queue.is_empty() {
+                            resource.active_at = self.now;
+                        }
+                        resource.queue.push_back(wish);
                         self.futures[n].place = Place::Waits(key);
                         return Polled::Pending;
                     }

@@ -43,6 +43,7 @@ mod rolling;
 mod session;
 mod sharing;
 mod slow;
+mod stalled;
 #[cfg(target_os = "linux")]
 mod stalls;
 mod support;

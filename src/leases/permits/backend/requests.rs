@@ -303,18 +303,19 @@ impl<K: Key> Backend<K> for PermitTable<K> {
         let mut shard = self.lock(at.shard());
 
         // 1. If it still waits, leave the task's waker. A clone runs the user's code, so it is made without the lock.
-        while let PermitWaiter { outcome: Outcome::Waiting, waker: stored, .. } =
-            &mut shard.waiters[place.ticket]
+        while let PermitWaiter { outcome: Outcome::Waiting, ref signal, .. } =
+            shard.waiters[place.ticket]
         {
-            if spare.is_some() {
-                mem::swap(stored, &mut spare);
+            if let Some((waker, now)) = spare.take() {
+                let _former = shard.park(place.ticket, waker, now);
+                drop(shard);
                 return Ok(Turn::Waits(place));
             }
-            if stored.as_ref().is_some_and(|stored| stored.will_wake(waker)) {
+            if signal.will_wake(waker) {
                 return Ok(Turn::Waits(place));
             }
             drop(shard);
-            spare = Some(waker.clone());
+            spare = Some((waker.clone(), self.time.now()));
             shard = self.lock(at.shard());
         }
 
@@ -323,8 +324,8 @@ impl<K: Key> Backend<K> for PermitTable<K> {
             Outcome::Granted { index, serial } if shard.by_serial(index, serial).is_some() => {
                 Ok(Turn::Served(self.collect(own, &mut shard, at, index)))
             }
-            // It expired before this poll.
-            Outcome::Granted { .. } => Ok(Turn::Again),
+            // Its turn has passed before this poll.
+            Outcome::Granted { .. } | Outcome::Skipped => Ok(Turn::Again),
             Outcome::Waiting | Outcome::Closed => Err(AcquireError::Closed),
         };
 
@@ -353,6 +354,16 @@ impl<K: Key> Backend<K> for PermitTable<K> {
             self.announce(own, at, lease);
         }
         (lease, waker)
+    }
+
+    fn probe_if_offered(&self, own: &Tenure<K>, place: Place) {
+        self.update(Address::of(place, own.role()).shard(), |shard, now, deferred| {
+            if let Outcome::Granted { index, serial } = shard.waiters[place.ticket].outcome
+                && shard.by_serial(index, serial).is_some()
+            {
+                shard.probe_behind(index, now, deferred);
+            }
+        });
     }
 
     fn queues(&self) -> Vec<Queue<K>> {

@@ -328,6 +328,12 @@ impl<K: Clone + 'static> Shard<K> {
         self.semaphores[semaphore].queue.push(&mut self.waiters, waiter)
     }
 
+    /// Gives a queued waiter a new waker. Returns its former one.
+    pub(super) fn park(&mut self, ticket: usize, waker: Waker, now: u64) -> Option<Waker> {
+        let waiter = &mut self.waiters[ticket];
+        self.semaphores[waiter.semaphore].queue.probes.answer(&mut waiter.signal, waker, now)
+    }
+
     /// Removes a waiter, and serves those that it held back. Returns the index of its grant, and its waker.
     pub(super) fn dequeue(
         &mut self,
@@ -344,21 +350,26 @@ impl<K: Clone + 'static> Shard<K> {
                 None
             }
             Outcome::Granted { index, serial } => self.by_serial(index, serial).map(|_| index),
-            Outcome::Closed => None,
+            Outcome::Skipped | Outcome::Closed => None,
         };
-        (granted, self.waiters.remove(ticket).waker)
+        (granted, self.waiters.remove(ticket).signal.into_waker())
     }
 
     /// Grants the waiters at the front of a queue while there is room. Removes the semaphore if it is left empty.
     pub(super) fn serve(&mut self, semaphore: usize, now: u64, deferred: &mut Deferred<K>) {
         while let Some(ticket) = self.semaphores[semaphore].queue.first() {
-            let PermitWaiter { request, since, .. } = self.waiters[ticket];
+            let PermitWaiter { request, since, ref signal, .. } = self.waiters[ticket];
+            let Some(term) = signal.offer(now, request.term) else {
+                self.skip(semaphore, ticket);
+                continue;
+            };
+            let request = PermitRequest { term, ..request };
             // Without room, the semaphore has a holder.
             let Some(index) = self.grant(semaphore, request, now) else { return };
             self.semaphores[semaphore].queue.unlink(&mut self.waiters, ticket);
             let waiter = &mut self.waiters[ticket];
             waiter.outcome = Outcome::Granted { index, serial: self.granted };
-            deferred.wakers.add(waiter.waker.take());
+            deferred.wakers.add(waiter.signal.take());
             self.stats.waiting -= 1;
             self.stats.hand_overs += 1;
             self.stats.wait_duration.record(self.rate.duration_floor(now.saturating_sub(since)));
@@ -368,12 +379,30 @@ impl<K: Clone + 'static> Shard<K> {
         }
     }
 
+    /// Has a stalled waiter ask again. It was woken already.
+    #[cold]
+    fn skip(&mut self, semaphore: usize, ticket: usize) {
+        self.semaphores[semaphore].queue.unlink(&mut self.waiters, ticket);
+        self.waiters[ticket].outcome = Outcome::Skipped;
+        self.stats.waiting -= 1;
+    }
+
+    /// [Probes](crate::stalled) the waiters behind a grant, unless its request has collected it.
+    pub(super) fn probe_behind(&mut self, index: usize, now: u64, deferred: &mut Deferred<K>) {
+        if let PermitEntry { token: None, semaphore, margin, .. } = self.grants[index] {
+            // The margin is an eighth of the term, and so a tenth of the grant.
+            let granted = margin.saturating_mul(10);
+            let queue = &mut self.semaphores[semaphore].queue;
+            queue.probe(&mut self.waiters, granted, now, &mut |waker| deferred.wakers.add(waker));
+        }
+    }
+
     /// Fails all waiters.
     pub(super) fn close(&mut self, deferred: &mut Deferred<K>) {
         for waiter in self.waiters.values_mut() {
             if let Outcome::Waiting = waiter.outcome {
                 waiter.outcome = Outcome::Closed;
-                deferred.wakers.add(waiter.waker.take());
+                deferred.wakers.add(waiter.signal.take());
                 self.semaphores[waiter.semaphore].queue = WaitList::default();
             }
         }
@@ -423,6 +452,7 @@ impl<K: Clone + 'static> Shard<K> {
                 deferred.distrusted_until = deferred.distrusted_until.max(deadline);
                 self.stats.expirations += 1;
                 self.stats.expiration_delay.record(self.rate.duration_floor(now - deadline - 1));
+                self.probe_behind(index, now, deferred);
                 let semaphore = self.remove(index);
                 self.serve(semaphore, now, deferred);
             }

@@ -9,6 +9,7 @@ use core::{iter, mem};
 use crate::collections::slots::Slots;
 use crate::id::HolderId;
 use crate::leases::common::role::Role;
+use crate::stalled::{Probes, Signal};
 
 /// What a request asks for. Times are in ticks.
 #[derive(Clone, Copy)]
@@ -27,12 +28,14 @@ pub(super) enum Outcome {
         index: usize,
         serial: u64,
     },
+    /// It had not answered a probe when its turn came.
+    Skipped,
     Closed,
 }
 
 pub(super) struct PermitWaiter {
-    /// `None` once it has an outcome. So removing the waiter then runs no user code.
-    pub(super) waker: Option<Waker>,
+    /// Has no waker once there is an outcome. So removing the waiter then runs no user code.
+    pub(super) signal: Signal,
     pub(super) outcome: Outcome,
     pub(super) request: PermitRequest,
     pub(super) semaphore: usize,
@@ -50,7 +53,8 @@ impl PermitWaiter {
         waker: Option<Waker>,
         since: u64,
     ) -> Self {
-        Self { waker, outcome: Outcome::Waiting, request, semaphore, since, previous: 0, next: 0 }
+        let signal = Signal::new(waker);
+        Self { signal, outcome: Outcome::Waiting, request, semaphore, since, previous: 0, next: 0 }
     }
 }
 
@@ -60,6 +64,7 @@ pub(super) struct WaitList {
     /// Has no meaning if the list is empty.
     first: u32,
     len: u32,
+    pub(super) probes: Probes,
 }
 
 impl WaitList {
@@ -91,10 +96,12 @@ impl WaitList {
         waiters: &mut Slots<PermitWaiter>,
         waiter: PermitWaiter,
     ) -> usize {
+        let since = waiter.since;
         let ticket = waiters.insert(waiter);
         let added = u32::try_from(ticket).expect("a shard has fewer than 2^32 waiters");
         let last = if self.len == 0 {
             self.first = added;
+            self.probes = Probes::since(since);
             added
         } else {
             let last = mem::replace(&mut waiters[self.first as usize].previous, added);
@@ -106,6 +113,24 @@ impl WaitList {
         waiter.next = self.first;
         self.len += 1;
         ticket
+    }
+
+    /// Probes the waiters after a missed offer of `granted` ticks, and passes their wakers to `wake`.
+    #[cold]
+    pub(super) fn probe(
+        &mut self,
+        waiters: &mut Slots<PermitWaiter>,
+        granted: u64,
+        now: u64,
+        wake: &mut dyn FnMut(Option<Waker>),
+    ) {
+        let Some(probe) = self.probes.begin(now, granted) else { return };
+        let mut ticket = self.first;
+        for _ in 0..self.len {
+            let waiter = &mut waiters[ticket as usize];
+            wake(probe.send(&mut waiter.signal, waiter.request.term));
+            ticket = waiter.next;
+        }
     }
 
     /// Takes a waiter out of this list. It stays in the shard.

@@ -291,6 +291,17 @@ impl<K: Key> Tenure<K> {
         Lost::new(cause, left, self.holder.name.to_shared(), self.lease().token())
     }
 
+    /// Counts the age of a lease from now if it is collected with less than a term left. That may be the rest of a
+    /// [shortened offer](crate::stalled), whose deadline does not tell when it was made.
+    #[cold]
+    pub(crate) fn begin_now_if_late(&self) {
+        let now = self.holder.time().now();
+        if self.began().is_some_and(|began| now.saturating_sub(began) > self.holder.terms.margin) {
+            // Relaxed: as in `began`.
+            self.use_notes().began.store(now + 1, Ordering::Relaxed);
+        }
+    }
+
     /// Returns the tick at which the lease was granted. `None`: it was not granted, or that tick is lost with its deadline.
     pub(crate) fn began(&self) -> Option<u64> {
         // Relaxed: a metric, on which nothing rests.

@@ -1,7 +1,7 @@
 //! A request: its admission, its place in a queue, and its grant.
 
-use core::mem::MaybeUninit;
-use core::task::Waker;
+use core::mem::{ManuallyDrop, MaybeUninit};
+use core::task::{RawWaker, RawWakerVTable, Waker};
 
 use super::lease_cell::LeaseCell;
 use super::record;
@@ -12,6 +12,7 @@ use crate::leases::common::role::Role;
 use crate::leases::state::grant::{Grant, Place};
 use crate::leases::state::holder::{HolderState, Tenure, TenureData};
 use crate::sync::on_drop::OnDrop;
+use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::wake_all;
 use crate::table::engine::first_try::FirstTry;
@@ -129,8 +130,8 @@ impl<K: Key> Tenure<K> {
 
 // ---- 2. the queue -----------------------------------------------------------------------------------
 //
-// A future that waits may never be polled again, so ending its holder or closing the leases must take it out of the
-// queue. The `QUEUED` mark passes the place between threads: the one that clears it owns the place. The future does so
+// A future that waits may never be polled again, so its timeout, ending its holder or closing the leases must take it out
+// of the queue. The `QUEUED` mark passes the place between threads: the one that clears it owns the place. The future does so
 // for each poll. Any other thread also sets `DISMISSED`, after which the future only fails.
 
 impl<K: Key> Tenure<K> {
@@ -150,7 +151,7 @@ impl<K: Key> Tenure<K> {
         true
     }
 
-    /// Takes back the request's place in a queue, if it has one. Fails if the request was ended or closed.
+    /// Takes back the request's place in a queue, if it has one. Fails if the request was withdrawn, ended or closed.
     ///
     /// # Safety
     ///
@@ -159,6 +160,7 @@ impl<K: Key> Tenure<K> {
         match self.state.dequeue() {
             // SAFETY: this thread has cleared `QUEUED`.
             Ok(()) => Ok(Some(unsafe { self.lease.place() })),
+            Err(state) if state.cause() == Some(Cause::Released) => Err(AcquireError::TimedOut),
             Err(state) if state.cause().is_some() => Err(AcquireError::HolderEnded),
             Err(state) if state.is_closed() => Err(AcquireError::Closed),
             Err(_) => Ok(None),
@@ -172,7 +174,7 @@ impl<K: Key> Tenure<K> {
         let pending = self.holder.leases.readers.add_pending();
         match self.state.close() {
             // SAFETY: this thread has dismissed it.
-            Closed::Dismissed => wake_all(unsafe { self.leave_queue() }),
+            Closed::Dismissed => wake_all(unsafe { self.leave_queue(false) }),
             Closed::Awaited => pending.keep(),
             Closed::Already => {}
         }
@@ -184,15 +186,40 @@ impl<K: Key> Tenure<K> {
     ///
     /// The caller has dismissed the request.
     #[cold]
-    pub(super) unsafe fn leave_queue(&self) -> Option<Waker> {
+    pub(super) unsafe fn leave_queue(&self, has_timed_out: bool) -> Option<Waker> {
         let _settle = OnDrop(|| self.settle());
         // SAFETY: by the contract the place is this thread's, and the future writes the cell no more.
-        let (lease, waker) = self.holder.backend().leave(self, unsafe { self.lease.place() });
+        let place = unsafe { self.lease.place() };
+        if has_timed_out {
+            // The clock may panic.
+            panics::catch(|| self.holder.backend().probe_if_offered(self, place));
+        }
+        let (lease, waker) = self.holder.backend().leave(self, place);
         if let Some(lease) = lease {
             self.holder.keeper().release(&lease);
         }
         waker
     }
+
+    /// Returns a waker that calls [`time_out`](Self::time_out). It is a reference to the tenure, and so allocates nothing.
+    #[inline]
+    pub(crate) fn withdrawal(&self) -> Waker {
+        // SAFETY: the waker owns one reference, as the table expects. A tenure is `Send` and `Sync`.
+        unsafe { Waker::new(self.clone().into_raw(), &Self::WITHDRAWAL) }
+    }
+
+    // SAFETY: each function gets a pointer that owns a reference. Only `wake` and `drop` consume that.
+    const WITHDRAWAL: RawWakerVTable = unsafe {
+        RawWakerVTable::new(
+            |raw| {
+                let tenure = ManuallyDrop::new(Self::from_raw(raw));
+                RawWaker::new(Self::clone(&tenure).into_raw(), &Self::WITHDRAWAL)
+            },
+            |raw| Self::from_raw(raw).time_out(),
+            |raw| ManuallyDrop::new(Self::from_raw(raw)).time_out(),
+            |raw| drop(Self::from_raw(raw)),
+        )
+    };
 }
 
 // ---- 3. the grant -----------------------------------------------------------------------------------

@@ -7,8 +7,10 @@ use core::time::Duration;
 use super::{NoItem, State, ticks_ceil};
 use crate::key::Key;
 use crate::leases::{Holder, Watch};
-use crate::patterns::claims::claimed::{Asker, Claimed};
-use crate::patterns::claims::entry::{ClaimId, Reserved, Stage};
+use crate::patterns::claims::claimed::{Asker, Claimed, granted};
+use crate::patterns::claims::entry::{ClaimId, Outcome, Reserved, Stage};
+use crate::patterns::claims::line::Place;
+use crate::stalled::Signal;
 
 /// At least one in this many async requests yields although an item is ready.
 const YIELD_INTERVAL: u8 = 128;
@@ -44,12 +46,12 @@ impl<K: Key, T> State<K, T> {
                 return Ok((id, number));
             }
             // It is still queued, and keeps its place with the new waker.
-            if let Some(former) = self.waiting.leave(number) {
-                let waker = waker.replace(former).expect("a request with a ticket is being polled");
-                self.waiting.join(number, asker, until_empty, waker);
+            if self.waiting.contains(number) {
+                let new = waker.take().expect("a request with a ticket is being polled");
+                *waker = self.waiting.join(number, asker, until_empty, new, self.now);
                 return Err(NoItem::NotReady);
             }
-            // The worker did not come for its item in time, or there is nothing to wait for.
+            // The worker did not come in time, was withdrawn, or there is nothing to wait for.
             *ticket = None;
         }
         if self.is_over() {
@@ -58,7 +60,7 @@ impl<K: Key, T> State<K, T> {
         // Nobody waits while an item is ready, so this overtakes no worker.
         if self.backlog.has_ready() {
             let number = self.number();
-            return Ok((self.reserve_first(number, asker), number));
+            return Ok((self.reserve_first(number, asker, u64::MAX), number));
         }
         if until_empty && self.len() == 0 {
             return Err(NoItem::Empty);
@@ -70,22 +72,22 @@ impl<K: Key, T> State<K, T> {
         // Queue the worker. `serve` reserves an item for it, and wakes it.
         if let Some(waker) = waker.take() {
             let number = self.number();
-            self.waiting.join(number, asker, until_empty, waker);
+            self.waiting.join(number, asker, until_empty, waker, self.now);
             *ticket = Some(number);
         }
         Err(NoItem::NotReady)
     }
 
-    /// Reserves the first ready item.
+    /// Reserves the first ready item, for a lease or for `longest` ticks if that is shorter.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(super) fn reserve_first(&mut self, number: u64, asker: Asker) -> usize {
+    pub(super) fn reserve_first(&mut self, number: u64, asker: Asker, longest: u64) -> usize {
         let id = self.backlog.pop().expect("the caller found a ready item");
         self.entries.prefetch_removal(id);
         let entry = &mut self.entries[id];
         let term = entry.item.options.term.map_or(asker.term, |term| ticks_ceil(self.rate, term));
         // When a lease expires that is granted now and not renewed. If it is granted later, the check comes too early,
         // and there is another one.
-        let due = self.now.saturating_add(term).saturating_add(term / 4);
+        let due = self.now.saturating_add(granted(term).min(longest));
         let claimed = Claimed::new(number, asker, term, due);
         // A ready stage has nothing to drop. If it were dropped, the new one would be made elsewhere and moved.
         mem::forget(mem::replace(&mut entry.stage, Stage::Claimed(claimed)));
@@ -129,7 +131,30 @@ impl<K: Key, T> State<K, T> {
     pub(crate) fn leave(&mut self, ticket: u64) -> Result<Reserved<K, T>, Option<Waker>> {
         match self.offers.remove(&ticket) {
             Some(id) => Ok(self.reserved(id, ticket, None)),
-            None => Err(self.waiting.leave(ticket)),
+            None => Err(self.waiting.leave(ticket).and_then(Signal::into_waker)),
+        }
+    }
+
+    /// Takes back an item that its worker has not come for, and probes the other workers.
+    pub(super) fn take_back(&mut self, id: ClaimId) {
+        if self.offers.remove(&id.number).is_some()
+            && let Some(&mut Claimed { term, .. }) = self.claimed(id)
+        {
+            self.waiting.probe(term, self.now, &mut self.wakes);
+        }
+        self.end(id, Outcome::NotClaimed);
+    }
+
+    /// Takes a request that has timed out from its line, and passes on what was reserved for it. Returns its waker.
+    pub(crate) fn withdraw(&mut self, place: Place) -> Option<Waker> {
+        match place {
+            Place::Producer(mut tickets) => self.leave_producers(&mut tickets),
+            Place::Worker(number) => {
+                if let Some(&entry) = self.offers.get(&number) {
+                    self.take_back(ClaimId { entry, number });
+                }
+                self.waiting.leave(number)?.into_waker()
+            }
         }
     }
 

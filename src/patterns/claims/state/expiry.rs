@@ -3,7 +3,7 @@
 //! A check has three steps, as a lease cannot be read under the lock: take the [next claim](State::next_due_claim) that
 //! is due, read its lease, and report the result. The claim may have ended or changed its phase in between.
 
-use core::{iter, mem};
+use core::mem;
 
 use super::State;
 use crate::key::Key;
@@ -28,8 +28,7 @@ impl<K: Key, T> State<K, T> {
                 return Some((id, watch, due));
             }
             // The worker did not come for the item.
-            self.offers.remove(&id.number);
-            self.end(id, Outcome::NotClaimed);
+            self.take_back(id);
             self.end_delays();
         }
     }
@@ -117,7 +116,9 @@ impl<K: Key, T> State<K, T> {
 
     /// Ends the waits of a worker. Returns its leases.
     pub(crate) fn end_worker(&mut self, worker: u64) -> Vec<Watch<K>> {
-        self.wakes.extend(iter::from_fn(|| self.waiting.pop_of_worker(worker)));
+        while let Some(signal) = self.waiting.pop_of_worker(worker) {
+            self.wakes.extend(signal.into_waker());
+        }
         let own = self.claims_of(worker).into_iter();
         own.filter_map(|id| self.claimed(id)?.lease.clone()).collect()
     }

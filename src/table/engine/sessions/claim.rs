@@ -135,6 +135,15 @@ impl<K: Key, S: BuildHasher, C: Clock> SessionTable<K, S, C> {
         Some(ticket)
     }
 
+    /// Takes a waiter that has timed out from its queue, and passes on its reservation.
+    pub(crate) fn withdraw(&self, hash: Hash, ticket: Ticket) {
+        // The clock may panic.
+        panics::catch(|| self.engine.probe_if_offered(hash, ticket));
+        if let Ok(lease) = self.engine.leave(hash, ticket) {
+            self.abandon(Known { hash, token: lease.token() });
+        }
+    }
+
     /// Returns whether a key is reserved by a hand-over, and not by an inserter that is running.
     pub(crate) fn is_reserved_for_waiter(&self, at: impl Locate<K>) -> bool {
         let pinned = self.engine.pin();

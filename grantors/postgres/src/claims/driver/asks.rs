@@ -3,6 +3,9 @@
 //! A request that is cancelled after it was sent becomes an *orphan*, and the next request of this process adopts it. So a
 //! `select!` loop makes progress even if it cancels every request before the response arrives. Items that nobody collects
 //! get their place in the queue back. On an idle queue, [`Loops`] keeps such a loop from polling at each turn.
+//!
+//! A request whose executor has blocked never collects its items, and neither would the others of that executor. So when
+//! items expire, all queued requests are *probed*: they are woken, and get no items until they are polled.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -78,11 +81,27 @@ struct Ask {
     is_covered: bool,
     /// The start of its worker's `until_empty` loop, if it continues that.
     loop_start: Option<u64>,
+    /// When its caller times out. `None` for an orphan.
+    deadline: Option<Instant>,
     stage: Stage,
+}
+
+impl Ask {
+    /// Returns whether it waits to be sent. Fails it instead if it has had a response, and has timed out since.
+    fn is_sendable(&mut self, now: Instant) -> bool {
+        let has_timed_out = self.is_covered && self.deadline.is_some_and(|it| it <= now);
+        if matches!(self.stage, Stage::Queued) && has_timed_out {
+            // Its own timer wakes it.
+            self.stage = Stage::Failed(NextError::TimedOut);
+        }
+        matches!(self.stage, Stage::Queued)
+    }
 }
 
 enum Stage {
     Queued,
+    /// It was woken to see whether its task runs. Its next poll queues it again.
+    Probed,
     Sent,
     /// Sent on the call connection.
     Diverted,
@@ -113,7 +132,7 @@ pub(super) struct Asks {
     misses: u32,
     /// No uncollected items have been ready for longer than this. It spares `expire` most scans.
     oldest_ready: Option<Instant>,
-    /// The same for the items of orphans.
+    /// The same for the time since which no caller has wanted them, as it has left or timed out.
     oldest_orphaned: Option<Instant>,
     pub(super) loops: Loops,
     /// To be woken when the lock is released.
@@ -137,8 +156,16 @@ impl Asks {
         if is_empty && matches!(stage, Stage::Queued) {
             stage = Stage::Failed(NextError::Empty);
         }
-        self.asks.insert(ticket, Ask { wish, waker: None, is_covered: false, loop_start, stage });
+        let deadline = wish.timeout.and_then(|limit| Instant::now().checked_add(limit));
+        let ask = Ask { wish, waker: None, is_covered: false, loop_start, deadline, stage };
+        self.asks.insert(ticket, ask);
         (ticket, !continues)
+    }
+
+    /// Queues a request again if it was probed, and returns whether it was.
+    pub(super) fn answer_probe(&mut self, ticket: u64) -> bool {
+        let probed = self.asks.get_mut(&ticket).filter(|ask| matches!(ask.stage, Stage::Probed));
+        probed.map(|ask| ask.stage = Stage::Queued).is_some()
     }
 
     /// Takes the result of a request, or swaps its waker with `waker`. Items that the caller cannot take stay as an orphan.
@@ -169,7 +196,7 @@ impl Asks {
                 Ok(mem::take(items))
             }
             Stage::Failed(error) => Err(error.clone()),
-            Stage::Queued | Stage::Sent | Stage::Diverted | Stage::Loading => {
+            Stage::Queued | Stage::Probed | Stage::Sent | Stage::Diverted | Stage::Loading => {
                 mem::swap(&mut ask.waker, waker);
                 return Poll::Pending;
             }
@@ -187,6 +214,7 @@ impl Asks {
     ) -> Option<Waker> {
         let ask = self.asks.get_mut(&ticket)?;
         let waker = ask.waker.take();
+        ask.deadline = None;
         match (ask.wish.as_turn(), why) {
             (Some((kind, own)), Withdrawal::Dropped) => {
                 self.loops.suspend(kind, own, ask.loop_start);
@@ -202,7 +230,7 @@ impl Asks {
                 lower(&mut self.oldest_orphaned, since);
                 true
             }
-            Stage::Failed(_) => false,
+            Stage::Probed | Stage::Failed(_) => false,
         };
         if is_orphan {
             self.orphans.insert(ticket, Unconfirmed::new());
@@ -231,7 +259,9 @@ impl Asks {
 
     /// Returns whether any request may have claimed items.
     pub(super) fn may_have_items(&self) -> bool {
-        self.asks.values().any(|ask| !matches!(ask.stage, Stage::Queued | Stage::Failed(_)))
+        let has_none =
+            |ask: &Ask| matches!(ask.stage, Stage::Queued | Stage::Probed | Stage::Failed(_));
+        !self.asks.values().all(has_none)
     }
 
     /// Returns the first requests that fit into one statement, with their tickets. Stops early once they ask for
@@ -242,8 +272,9 @@ impl Asks {
         mut bytes: usize,
     ) -> Vec<(u64, Wish)> {
         let (mut sent, mut total) = (Vec::new(), 0);
+        let now = Instant::now();
         for (ticket, ask) in &mut self.asks {
-            if !matches!(ask.stage, Stage::Queued) {
+            if !ask.is_sendable(now) {
                 continue;
             }
             ask.is_covered = true;
@@ -270,7 +301,9 @@ impl Asks {
 
     /// Takes the first queued requests that fit for a statement of the call connection.
     pub(super) fn divert(&mut self, mut limit: usize, mut bytes: usize) -> Vec<(u64, Wish)> {
-        let queued = self.asks.iter_mut().filter(|(_, ask)| matches!(ask.stage, Stage::Queued));
+        let now = Instant::now();
+        let asks = self.asks.iter_mut();
+        let queued = asks.filter_map(|(ticket, ask)| ask.is_sendable(now).then_some((ticket, ask)));
         let diverted = queued.map_while(|(ticket, ask)| {
             limit = limit.checked_sub(ask.wish.max).filter(|_| bytes > 0)?;
             bytes = bytes.saturating_sub(ask.wish.worker.len());
@@ -299,8 +332,10 @@ impl Asks {
             let now = Instant::now();
             ask.stage = Stage::Ready(items, now);
             lower(&mut self.oldest_ready, now);
-            if self.orphans.contains_key(&ticket) {
-                lower(&mut self.oldest_orphaned, now);
+            if let Some(since) =
+                unwanted_since(now, self.orphans.contains_key(&ticket), ask.deadline)
+            {
+                lower(&mut self.oldest_orphaned, since);
             }
             self.woken.extend(ask.waker.take());
         });
@@ -337,13 +372,13 @@ impl Asks {
         });
     }
 
-    /// Removes the requests whose items were not collected within `patience`, or within the grace of an orphan. A caller
-    /// that polls later asks again. Returns the items, and when the next request expires.
+    /// Removes the requests whose items were not collected within `patience`, or within the grace of an orphan or
+    /// after a timeout. A caller that polls later asks again. Returns the items, and when the next request expires.
     pub(super) fn expire(&mut self, patience: Duration) -> (Vec<Item>, Option<Instant>) {
         let grace = (GRACE * (1 << self.misses.min(6))).min(patience);
         let next_expiry = |asks: &Self| {
             let ready = asks.oldest_ready.map(|since| since + patience);
-            let orphaned = asks.oldest_orphaned.map(|since| since + grace);
+            let orphaned = asks.oldest_orphaned.and_then(|since| since.checked_add(grace));
             ready.into_iter().chain(orphaned).min()
         };
         let now = Instant::now();
@@ -352,23 +387,44 @@ impl Asks {
             return (expired, next_expiry(self));
         }
         (self.oldest_ready, self.oldest_orphaned) = (None, None);
+        let mut has_stalled = false;
         self.asks.retain(|ticket, ask| {
             let Stage::Ready(items, since) = &mut ask.stage else { return true };
             let is_orphan = self.orphans.contains_key(ticket);
-            if *since + if is_orphan { grace } else { patience } > now {
+            let unwanted = unwanted_since(*since, is_orphan, ask.deadline);
+            if *since + patience > now && unwanted.is_none_or(|it| now.duration_since(it) < grace) {
                 lower(&mut self.oldest_ready, *since);
-                if is_orphan {
-                    lower(&mut self.oldest_orphaned, *since);
+                if let Some(unwanted) = unwanted {
+                    lower(&mut self.oldest_orphaned, unwanted);
                 }
                 return true;
             }
+            has_stalled |= !is_orphan;
             expired.append(items);
             self.orphans.remove(ticket);
             false
         });
         self.misses = self.misses.saturating_add(u32::from(!expired.is_empty()));
+        if has_stalled {
+            self.probe();
+        }
         (expired, next_expiry(self))
     }
+
+    /// Wakes the queued requests, and holds them back until they are polled.
+    fn probe(&mut self) {
+        for (ticket, ask) in &mut self.asks {
+            if matches!(ask.stage, Stage::Queued) && !self.orphans.contains_key(ticket) {
+                ask.stage = Stage::Probed;
+                self.woken.extend(ask.waker.take());
+            }
+        }
+    }
+}
+
+/// Returns from when on no caller wants items that are ready since a time, if that is ever so.
+fn unwanted_since(ready: Instant, is_orphan: bool, deadline: Option<Instant>) -> Option<Instant> {
+    if is_orphan { Some(ready) } else { deadline.map(|deadline| deadline.max(ready)) }
 }
 
 /// Lowers a bound to `time`.

@@ -1,0 +1,76 @@
+//! Waiters that are polled once and never again, as on a blocked executor. One after the other, they would take over 100 s.
+
+use std::pin::Pin;
+use std::task::{Context, Waker};
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::support::{LONG, eventually, server};
+
+const STALLED: u64 = 200;
+const TERM: Duration = Duration::from_millis(500);
+const LIMIT: Duration = Duration::from_secs(40);
+
+fn stall<F: Future>(request: F) -> Pin<Box<F>> {
+    let mut request = Box::pin(request);
+    assert!(request.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    request
+}
+
+/// The grantor has queued all stalled requests before the healthy one, which is of another process.
+async fn acquire_behind(name: &str, term: Duration, limit: Option<Duration>) {
+    let blocked = server().connect(LONG).name_space(name).await.unwrap();
+    let healthy = server().connect(LONG).name_space(name).await.unwrap();
+    let held = healthy.holder("ann", LONG).acquire("key").await.unwrap();
+    let bob = blocked.holder("bob", term);
+    let ask = || limit.into_iter().fold(bob.acquire("key"), |it, limit| it.timeout(limit));
+    let mut stalled = Vec::from_iter((0..STALLED).map(|_| stall(ask())));
+    // On a slow machine, some may time out before they are queued.
+    let has_queued = async || blocked.stats().waits == STALLED || limit.is_some();
+    eventually("the stalled requests are queued", has_queued).await;
+
+    let next = stall(healthy.holder("cid", LONG).acquire("key"));
+    drop(held);
+    drop(timeout(LIMIT, next).await.expect("it has waited for each stalled request").unwrap());
+    // A skipped request is served when it runs again, and one that has timed out is not.
+    let last = stalled.pop().unwrap();
+    assert_eq!(timeout(LIMIT, last).await.unwrap().is_ok(), limit.is_none());
+}
+
+#[tokio::test]
+async fn the_stalled_waiters_of_a_process_are_skipped_together() {
+    acquire_behind("stalled", TERM, None).await;
+}
+
+#[tokio::test]
+async fn a_stalled_waiter_keeps_no_key_after_its_timeout() {
+    acquire_behind("stalled_timeouts", LONG, Some(2 * TERM)).await;
+}
+
+#[tokio::test]
+async fn the_stalled_workers_of_a_process_are_skipped_together() {
+    // A request keeps its job for a fifth of the promise.
+    let jobs = server().connect(5 * TERM).name_space("stalled_workers").claims().await.unwrap();
+    let worker = jobs.worker("ann", LONG);
+    let mut stalled = Vec::from_iter((0..STALLED).map(|_| stall(worker.next())));
+    let next = stall(worker.next());
+    jobs.push("first", "").await.unwrap();
+    let claim =
+        timeout(LIMIT, next).await.expect("it has waited for each stalled request").unwrap();
+    assert_eq!(claim.attempt(), 1);
+
+    jobs.push("second", "").await.unwrap();
+    let last = stalled.pop().unwrap();
+    assert_eq!(timeout(LIMIT, last).await.unwrap().unwrap().key(), "second");
+}
+
+#[tokio::test]
+async fn a_stalled_worker_keeps_no_job_after_its_timeout() {
+    let jobs = server().connect(LONG).name_space("stalled_worker_timeouts").claims().await.unwrap();
+    let worker = jobs.worker("ann", LONG);
+    let _stalled = Vec::from_iter((0..STALLED).map(|_| stall(worker.next().timeout(2 * TERM))));
+    let next = stall(worker.next());
+    jobs.push("first", "").await.unwrap();
+    timeout(LIMIT, next).await.expect("a stalled request has kept the job").unwrap();
+}

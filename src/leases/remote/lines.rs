@@ -1,0 +1,41 @@
+//! The requests of this process that wait for each key. Their queue is at the grantor, which cannot tell which of them are
+//! [stalled](crate::stalled). So their own process probes them, and releases those that do not answer.
+//!
+//! Keys are known by their hashes, as no `Eq` may run under the lock. A collision only probes more requests.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::id::HolderId;
+use crate::stalled::Probes;
+
+/// A request is in its line until it collects a grant, or ends.
+#[derive(Default)]
+pub(super) struct Lines(BTreeMap<u64, Line>);
+
+pub(super) struct Line {
+    pub(super) requests: BTreeSet<HolderId>,
+    pub(super) probes: Probes,
+}
+
+impl Lines {
+    #[inline]
+    pub(super) fn join(&mut self, hash: u64, id: HolderId, now: u64) {
+        let new = || Line { requests: BTreeSet::new(), probes: Probes::since(now) };
+        self.0.entry(hash).or_insert_with(new).requests.insert(id);
+    }
+
+    #[inline]
+    pub(super) fn get_mut(&mut self, hash: Option<u64>) -> Option<&mut Line> {
+        self.0.get_mut(&hash?)
+    }
+
+    #[inline]
+    pub(super) fn leave(&mut self, hash: Option<u64>, id: HolderId) {
+        let Some(hash) = hash else { return };
+        let Some(line) = self.0.get_mut(&hash) else { return };
+        line.requests.remove(&id);
+        if line.requests.is_empty() {
+            self.0.remove(&hash);
+        }
+    }
+}
