@@ -2,7 +2,9 @@
 
 mod replay;
 
+use core::time::Duration;
 use std::collections::HashMap;
+use std::time::Instant;
 
 use ::metrics::{
     Label, Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
@@ -15,9 +17,12 @@ use crate::monitor::figures::{Figure, OVERRUNS, Value};
 use crate::monitor::pool::PoolMetrics;
 use crate::monitor::queue::QueueMetrics;
 use crate::monitor::stats::Stats;
+use crate::sync::time;
 
-/// How many sources a reporter remembers. It cannot tell which of them were dropped. A `Leases` with overruns has two.
-const SOURCES_MAX: usize = 2 * 1024;
+/// A reporter cannot tell which sources were dropped. It forgets those that were not reported for two whole periods.
+const PERIOD: Duration = Duration::from_mins(30);
+/// So many of the sources that were reported last are never forgotten. A `Leases` with overruns has two.
+const SOURCES_KEPT: usize = 2 * 1024;
 
 /// An exporter for the [`metrics`](https://docs.rs/metrics) crate. It does nothing in the background, so call
 /// [`report`](Self::report) on each scrape or every few seconds.
@@ -27,8 +32,8 @@ const SOURCES_MAX: usize = 2 * 1024;
 ///
 /// Keep one reporter for each name: a new one records all histogram samples again. Each snapshot knows its source, so the
 /// reporter counts everything once, even if scrapes overlap or you replace the `Leases`, queue or pool. Counters and
-/// histograms add up over the sources, of which it remembers at least the 1,024 that were reported last. Gauges show the snapshot that
-/// was reported last, so to watch those of several sources, give each its own name.
+/// histograms add up over the sources. It forgets a source only if that was not reported for an hour, and is not among the last 1,024.
+/// Gauges show the snapshot that was reported last, so to watch those of several sources, give each its own name.
 ///
 /// A snapshot that you build or deserialise has no source. Report such snapshots in order, as a counter that falls between
 /// two of them counts as a restart.
@@ -57,6 +62,10 @@ pub struct Reporter {
     sources: HashMap<(&'static str, Option<TableId>), Reported>,
     /// The number of reports so far.
     reports: u64,
+    /// When the current period began. It ends with the first report after [`PERIOD`], so a pause in scraping is one period.
+    period_began: Instant,
+    /// The number of reports before the previous period, and before the current one.
+    reports_before: [u64; 2],
 }
 
 /// The name and the cause of a counter.
@@ -84,7 +93,14 @@ impl Reporter {
     /// Creates a reporter whose metrics have this name as the label `leases`.
     #[must_use]
     pub fn new(leases: impl Into<String>) -> Self {
-        Self { name: leases.into(), totals: HashMap::new(), sources: HashMap::new(), reports: 0 }
+        Self {
+            name: leases.into(),
+            totals: HashMap::new(),
+            sources: HashMap::new(),
+            reports: 0,
+            period_began: time::now(),
+            reports_before: [0; 2],
+        }
     }
 
     /// Returns the histogram bucket bounds in seconds, for configuring an exporter.
@@ -130,9 +146,7 @@ impl Reporter {
         SourceId(source): SourceId,
         figures: &[(Option<&'static str>, Figure<'_>)],
     ) {
-        if !self.sources.contains_key(&(label, source)) {
-            self.make_room();
-        }
+        self.forget_old_sources(time::now());
         let reported = self.sources.entry((label, source)).or_default();
 
         // A known source has a lower counter only in a late snapshot. An unknown one may have been replaced.
@@ -169,11 +183,72 @@ impl Reporter {
         }
     }
 
-    /// Forgets the source that was reported longest ago, if there is no room for another.
-    fn make_room(&mut self) {
-        if self.sources.len() >= SOURCES_MAX {
-            let oldest = self.sources.values().map(|it| it.last_report).min();
-            self.sources.retain(|_, it| Some(it.last_report) != oldest);
+    /// Ends the period if it is time, and forgets the sources that neither it nor the previous one has seen.
+    fn forget_old_sources(&mut self, now: Instant) {
+        if now.duration_since(self.period_began) < PERIOD {
+            return;
         }
+        let [before_previous, before_current] = self.reports_before;
+        self.reports_before = [before_current, self.reports];
+        self.period_began = now;
+
+        let Some(surplus) = self.sources.len().checked_sub(SOURCES_KEPT + 1) else { return };
+        let mut last_reports = Vec::from_iter(self.sources.values().map(|it| it.last_report));
+        let (_, newest_surplus, _) = last_reports.select_nth_unstable(surplus);
+        let forgotten = before_previous.min(*newest_surplus);
+        self.sources.retain(|_, it| it.last_report > forgotten);
+        self.sources.shrink_to_fit();
+    }
+}
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use super::*;
+
+    /// Reports a snapshot of each source, in which one job has finished.
+    fn scrape(reporter: &mut Reporter, sources: &[SourceId]) {
+        for &source in sources {
+            reporter.report_queue(&QueueMetrics { source, finished: 1, ..QueueMetrics::default() });
+        }
+    }
+
+    fn sources(count: usize) -> Vec<SourceId> {
+        Vec::from_iter((0..count).map(|_| SourceId::mint()))
+    }
+
+    fn pass(reporter: &mut Reporter, time: Duration) {
+        reporter.forget_old_sources(reporter.period_began + time);
+    }
+
+    fn finished(reporter: &Reporter) -> u64 {
+        reporter.totals[&("leasehold.queue.finished", None)]
+    }
+
+    #[test]
+    fn a_source_is_forgotten_after_an_hour_without_a_report() {
+        let mut reporter = Reporter::new("jobs");
+        let lasting = sources(2_100);
+        scrape(&mut reporter, &sources(1_000));
+        // A pause of any length forgets nothing that the scrape before it has reported.
+        for (time, remembered) in [(1_000 * PERIOD, 3_100), (PERIOD, 3_100), (PERIOD, 2_100)] {
+            scrape(&mut reporter, &lasting);
+            pass(&mut reporter, time);
+            assert_eq!(reporter.sources.len(), remembered);
+        }
+        scrape(&mut reporter, &lasting);
+        assert_eq!(finished(&reporter), 3_100);
+    }
+
+    #[test]
+    fn the_sources_that_were_reported_last_are_never_forgotten() {
+        let mut reporter = Reporter::new("jobs");
+        let all = sources(SOURCES_KEPT + 100);
+        scrape(&mut reporter, &all);
+        for _ in 0..5 {
+            pass(&mut reporter, PERIOD);
+        }
+        assert_eq!(reporter.sources.len(), SOURCES_KEPT);
+        scrape(&mut reporter, &all[100..]);
+        assert_eq!(finished(&reporter), all.len() as u64);
     }
 }

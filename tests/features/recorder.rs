@@ -228,20 +228,20 @@ fn the_overruns_of_several_leases_on_one_table_add_up() {
 }
 
 #[test]
-fn as_many_leases_are_remembered_with_overruns_as_without() {
+fn thousands_of_sources_are_each_counted_once() {
     let overrun = |_| {
         let mut stats = Leases::<u64>::default().stats();
         (stats.grants, stats.overruns) = (1, 1);
         stats
     };
-    let snapshots = Vec::from_iter((0..1_024).map(overrun));
+    let snapshots = Vec::from_iter((0..2_100).map(overrun));
     let kept = Kept::default();
     let mut reporter = Reporter::new("jobs");
-    for stats in snapshots.iter().chain(&snapshots) {
+    for stats in snapshots.iter().cycle().take(3 * snapshots.len()) {
         metrics::with_local_recorder(&kept, || reporter.report(stats));
     }
-    assert_eq!(kept.value("leasehold.grants leases=jobs"), 1_024);
-    assert_eq!(kept.value("leasehold.overruns leases=jobs"), 1_024);
+    assert_eq!(kept.value("leasehold.grants leases=jobs"), 2_100);
+    assert_eq!(kept.value("leasehold.overruns leases=jobs"), 2_100);
 }
 
 #[test]
@@ -272,16 +272,13 @@ fn a_lasting_source_is_remembered_among_thousands_of_brief_ones() {
         queue
     };
     let lasting = finished();
-    let mut sizes = Vec::new();
     for _ in 0..4 {
         metrics::with_local_recorder(&kept, || {
             reporter.report_queue(&lasting);
-            (0..1_000).for_each(|_| reporter.report_queue(&finished()));
+            (0..3_000).for_each(|_| reporter.report_queue(&finished()));
         });
-        sizes.push(format!("{reporter:?}").len());
     }
-    assert_eq!(kept.value("leasehold.queue.finished queue=jobs"), 4_001);
-    assert!(sizes[3] < sizes[1] * 11 / 10, "it forgets the brief ones: {sizes:?}");
+    assert_eq!(kept.value("leasehold.queue.finished queue=jobs"), 12_001);
 }
 
 /// Lets a request wait for `time`.
