@@ -102,8 +102,6 @@ async fn main() -> std::io::Result<()> {
     tokio::spawn(async move {
         while let Some(session) = expired.recv_async().await {
             println!("{:?} expired with {:?}", session.key, session.value);
-            // `recv_async` does not yield while expiries are queued, and a burst must not starve the heartbeats.
-            tokio::task::consume_budget().await;
         }
     });
     let routes =

@@ -14,7 +14,7 @@
 use core::fmt;
 use core::future::poll_fn;
 use core::pin::Pin;
-use core::task::{Context, Poll, Waker};
+use core::task::{Context, Poll, Waker, ready};
 use core::time::Duration;
 use core::{iter, mem};
 use std::collections::{BTreeMap, VecDeque};
@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, VecDeque};
 use futures_core::Stream;
 
 use crate::collections::shrink::Shrink;
-use crate::sync::receive::{self, RecvTimeoutError};
+use crate::sync::receive::{self, Budget, RecvTimeoutError};
 use crate::sync::wake::wake_all;
 
 /// How many changes a watcher may leave unread by default, however small the state is.
@@ -238,11 +238,12 @@ pub(super) trait Source<T>: Send + Sync {
 /// ```
 pub struct Changes<T> {
     source: Box<dyn Source<T>>,
+    budget: Budget,
 }
 
 impl<T: 'static> Changes<T> {
     pub(super) fn new(source: impl Source<T> + 'static) -> Self {
-        Self { source: Box::new(source) }
+        Self { source: Box::new(source), budget: Budget::default() }
     }
 
     /// Returns the changes as another type.
@@ -295,7 +296,7 @@ impl<T> Changes<T> {
     /// assert!(changes.recv().is_none()); // And there can be none.
     /// ```
     pub fn recv(&mut self) -> Option<T> {
-        receive::recv(self.recv_async())
+        receive::recv(poll_fn(|cx| self.poll_recv(cx)))
     }
 
     /// Blocks the thread until the next change, or until `timeout` has elapsed on the system clock.
@@ -305,16 +306,18 @@ impl<T> Changes<T> {
     /// - [`RecvTimeoutError::Timeout`] if there was no change in that time.
     /// - [`RecvTimeoutError::Closed`] if there are no more changes.
     pub fn recv_timeout(&mut self, timeout: Duration) -> Result<T, RecvTimeoutError> {
-        receive::recv_timeout(self.recv_async(), timeout)
+        receive::recv_timeout(poll_fn(|cx| self.poll_recv(cx)), timeout)
     }
 
     /// Waits for the next change, on any executor. Returns `None` once the stream has ended.
+    ///
+    /// While it works off a backlog, it yields to the executor after every 16 changes.
     ///
     /// # Cancel safety
     ///
     /// If the future is dropped, no change is lost.
     pub async fn recv_async(&mut self) -> Option<T> {
-        poll_fn(|cx| self.source.poll_change(Some(cx.waker()))).await
+        poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
     /// Returns the next buffered change, without waiting.
@@ -340,13 +343,20 @@ impl<T> Changes<T> {
     pub fn iter(&mut self) -> impl Iterator<Item = T> {
         iter::from_fn(|| self.recv())
     }
+
+    fn poll_recv(&mut self, cx: &Context<'_>) -> Poll<Option<T>> {
+        self.source.poll_change(Some(cx.waker()))
+    }
 }
 
 impl<T> Stream for Changes<T> {
     type Item = T;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
-        self.get_mut().source.poll_change(Some(cx.waker()))
+        let this = self.get_mut();
+        ready!(this.budget.spend(cx));
+        let next = this.poll_recv(cx);
+        this.budget.refill_unless_item(next)
     }
 }
 

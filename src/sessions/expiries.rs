@@ -3,7 +3,7 @@
 use core::fmt;
 use core::future::poll_fn;
 use core::pin::Pin;
-use core::task::{Context, Poll};
+use core::task::{Context, Poll, ready};
 use core::time::Duration;
 
 use futures_core::Stream;
@@ -13,7 +13,7 @@ use super::outbox::{Expired, Outbox};
 use super::shared::Table;
 use crate::key::Key;
 use crate::key::hasher::DefaultHashBuilder;
-use crate::sync::receive::{self, RecvTimeoutError};
+use crate::sync::receive::{self, Budget, RecvTimeoutError};
 use crate::sync::std_arc::{Arc, Weak};
 use crate::table::engine::sessions::room::Room;
 use crate::table::engine::state::Engine;
@@ -35,6 +35,7 @@ pub struct Expiries<K, V> {
     room: Arc<Room>,
     /// The place of this receiver's waker in the outbox.
     waker: Option<usize>,
+    budget: Budget,
 }
 
 impl<K: Key, V> Expiries<K, V> {
@@ -45,6 +46,7 @@ impl<K: Key, V> Expiries<K, V> {
             engine: Arc::downgrade(&table.engine),
             room: table.room.clone(),
             waker: None,
+            budget: Budget::default(),
         }
     }
 
@@ -54,20 +56,19 @@ impl<K: Key, V> Expiries<K, V> {
 
     /// Waits for the next expiry, on any executor. Returns `None` at the end of the stream.
     ///
-    /// It never yields while expiries are queued. So a burst of them can starve the other tasks of that thread, including
-    /// those that handle heartbeats. On tokio, await `tokio::task::consume_budget()` in the loop.
+    /// While it works off a backlog, it yields to the executor after every 16 expiries.
     ///
     /// # Cancel safety
     ///
     /// Dropping the future loses no session.
     pub async fn recv_async(&mut self) -> Option<Expired<K, V>> {
-        poll_fn(|cx| self.poll_recv(cx)).await
+        poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
     /// Blocks the thread until the next expiry. Returns `None` at the end of the stream.
     pub fn recv(&mut self) -> Option<Expired<K, V>> {
         // Only a call that has to wait allocates a waker.
-        self.outbox.receive().or_else(|| receive::recv(self.recv_async()))
+        self.outbox.receive().or_else(|| receive::recv(poll_fn(|cx| self.poll_recv(cx))))
     }
 
     /// Blocks the thread until the next expiry, for at most `timeout` on the system's clock.
@@ -78,7 +79,7 @@ impl<K: Key, V> Expiries<K, V> {
     pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Expired<K, V>, RecvTimeoutError> {
         match self.outbox.receive() {
             Some(next) => Ok(next),
-            None => receive::recv_timeout(self.recv_async(), timeout),
+            None => receive::recv_timeout(poll_fn(|cx| self.poll_recv(cx)), timeout),
         }
     }
 
@@ -185,7 +186,10 @@ impl<K: Key, V> Stream for Expiries<K, V> {
     type Item = Expired<K, V>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Expired<K, V>>> {
-        self.get_mut().poll_recv(cx)
+        let this = self.get_mut();
+        ready!(this.budget.spend(cx));
+        let next = this.poll_recv(cx);
+        this.budget.refill_unless_item(next)
     }
 }
 

@@ -1,12 +1,54 @@
-//! The blocking calls of every receiver, built on its `recv_async`.
+//! What all receivers share: their blocking calls, and the budget that makes their async calls yield.
 
 use core::error::Error;
 use core::fmt;
 use core::pin::pin;
+use core::task::{Context, Poll};
 use core::time::Duration;
 
 use crate::sync::block_on::{block_on, block_until};
 use crate::sync::time;
+
+/// Makes a task yield now and then while its receiver has a backlog, so that the thread's other tasks can renew their leases.
+///
+/// Blocking calls bypass it: a timeout of zero polls only once.
+#[derive(Default)]
+pub(crate) struct Budget {
+    /// The receives since the task last waited or yielded.
+    spent: u8,
+}
+
+impl Budget {
+    /// The receives between two yields. They are few because tokio checks its timers only every 61 polls.
+    const RECEIVES: u8 = 16;
+
+    /// Counts a receive, or returns `Pending` to yield. Call it before taking an item, so that cancelling loses none.
+    #[inline]
+    pub(crate) fn spend(&mut self, cx: &Context<'_>) -> Poll<()> {
+        if self.spent < Self::RECEIVES {
+            self.spent += 1;
+            return Poll::Ready(());
+        }
+        self.refill();
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    /// Notes that the task leaves the thread to others.
+    #[inline]
+    pub(crate) fn refill(&mut self) {
+        self.spent = 0;
+    }
+
+    /// Returns the result of a receiver's poll, and refills the budget unless that is an item.
+    #[inline]
+    pub(crate) fn refill_unless_item<T>(&mut self, next: Poll<Option<T>>) -> Poll<Option<T>> {
+        if !matches!(next, Poll::Ready(Some(_))) {
+            self.refill();
+        }
+        next
+    }
+}
 
 /// Blocks until the next item arrives, or the stream ends.
 pub(crate) fn recv<T>(next: impl Future<Output = Option<T>>) -> Option<T> {

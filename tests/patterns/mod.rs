@@ -19,3 +19,4 @@ mod shards;
 mod sizes;
 #[cfg(not(leasehold_tiny))]
 mod values;
+mod yielding;

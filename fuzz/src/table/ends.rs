@@ -65,12 +65,15 @@ impl<K: Subject> Reader<K> {
     fn receive(&mut self, way: u8) -> Option<EndEvent<K>> {
         let received = match way % 3 {
             0 => self.subscription.try_recv(),
-            1 => match pin!(self.subscription.recv_async())
-                .poll(&mut Context::from_waker(Waker::noop()))
-            {
-                Poll::Ready(ended) => Some(ended.expect("the table is still there")),
-                Poll::Pending => None,
-            },
+            1 => {
+                let mut next = pin!(self.subscription.recv_async());
+                let mut cx = Context::from_waker(Waker::noop());
+                // The first poll may only yield.
+                (0..2).find_map(|_| match next.as_mut().poll(&mut cx) {
+                    Poll::Ready(ended) => Some(ended.expect("the table is still there")),
+                    Poll::Pending => None,
+                })
+            }
             _ => match self.subscription.recv_timeout(Duration::ZERO) {
                 Ok(ended) => Some(ended),
                 Err(error) => {

@@ -2,7 +2,7 @@
 
 use core::future::poll_fn;
 use core::pin::Pin;
-use core::task::{Context, Poll};
+use core::task::{Context, Poll, ready};
 use core::time::Duration;
 use core::{fmt, iter};
 
@@ -12,7 +12,7 @@ use super::end_event::End;
 use super::flags::Flags;
 use super::outboxes::{Readers, Shared};
 use crate::key::Key;
-use crate::sync::receive::{self, RecvTimeoutError};
+use crate::sync::receive::{self, Budget, RecvTimeoutError};
 use crate::sync::std_arc::Arc;
 
 /// A receiver with one event for each lease that ends. Created by [`Leases::ends`](crate::Leases::ends).
@@ -28,12 +28,13 @@ pub struct Ends<K = String> {
     shared: Arc<Shared<K>>,
     /// The index of this reader's outboxes.
     index: usize,
+    budget: Budget,
 }
 
 impl<K: Key> Ends<K> {
     pub(in crate::leases) fn new(readers: &Readers<K>, capacity: usize, flags: &Flags) -> Self {
         let (shared, index) = readers.add(capacity, flags);
-        Self { shared, index }
+        Self { shared, index, budget: Budget::default() }
     }
 }
 
@@ -58,7 +59,7 @@ impl<K> Ends<K> {
     /// # Ok::<(), leasehold::AcquireError>(())
     /// ```
     pub fn recv(&mut self) -> Option<End<K>> {
-        receive::recv(self.recv_async())
+        receive::recv(poll_fn(|cx| self.poll_recv(cx)))
     }
 
     /// Blocks the thread until the next event, or until `timeout` has elapsed on the system clock.
@@ -68,12 +69,12 @@ impl<K> Ends<K> {
     /// - [`RecvTimeoutError::Timeout`] if no lease ended in that time.
     /// - [`RecvTimeoutError::Closed`] if the stream is closed and empty.
     pub fn recv_timeout(&mut self, timeout: Duration) -> Result<End<K>, RecvTimeoutError> {
-        receive::recv_timeout(self.recv_async(), timeout)
+        receive::recv_timeout(poll_fn(|cx| self.poll_recv(cx)), timeout)
     }
 
     /// Waits for the next event, on any executor. Returns `None` once the stream is closed and empty.
     ///
-    /// It never yields while events are buffered, so a loop over a long backlog should yield to the executor itself.
+    /// While it works off a backlog, it yields to the executor after every 16 events.
     ///
     /// # Cancel safety
     ///
@@ -112,13 +113,20 @@ impl<K> Ends<K> {
     pub fn missed(&self) -> u64 {
         self.shared.backlog(self.index).1
     }
+
+    fn poll_recv(&self, cx: &Context<'_>) -> Poll<Option<End<K>>> {
+        self.shared.receive(self.index, Some(cx.waker().clone()))
+    }
 }
 
 impl<K> Stream for Ends<K> {
     type Item = End<K>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<End<K>>> {
-        self.shared.receive(self.index, Some(cx.waker().clone()))
+        let this = self.get_mut();
+        ready!(this.budget.spend(cx));
+        let next = this.poll_recv(cx);
+        this.budget.refill_unless_item(next)
     }
 }
 

@@ -7,7 +7,7 @@
 use core::error::Error;
 use core::future::poll_fn;
 use core::pin::Pin;
-use core::task::{Context, Poll, Waker};
+use core::task::{Context, Poll, Waker, ready};
 use core::time::Duration;
 use core::{fmt, ptr};
 
@@ -17,7 +17,7 @@ use crate::sync::UnsafeCell;
 use crate::sync::atomic::{AtomicBool, AtomicPtr, Ordering, fence};
 use crate::sync::panics::catch;
 use crate::sync::queue::ArrayQueue;
-use crate::sync::receive::{self, RecvTimeoutError};
+use crate::sync::receive::{self, Budget, RecvTimeoutError};
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::AtomicU64 as Count;
 use crate::sync::wake::WakeOnDrop;
@@ -88,11 +88,12 @@ impl Error for SubscribeError {}
 pub struct Subscription<K> {
     mailbox: Arc<Mailbox<K>>,
     table: Arc<Closed>,
+    budget: Budget,
 }
 
 impl<K> Subscription<K> {
     pub(crate) fn new(mailbox: Arc<Mailbox<K>>, table: Arc<Closed>) -> Self {
-        Self { mailbox, table }
+        Self { mailbox, table, budget: Budget::default() }
     }
 
     /// Blocks the thread until the next event. Returns `None` once the stream is closed and empty.
@@ -113,7 +114,7 @@ impl<K> Subscription<K> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn recv(&mut self) -> Option<EndEvent<K>> {
-        receive::recv(self.recv_async())
+        receive::recv(poll_fn(|cx| self.poll_recv(cx)))
     }
 
     /// Blocks the thread until the next event, or until `timeout` has elapsed on the system clock.
@@ -123,12 +124,13 @@ impl<K> Subscription<K> {
     /// - [`RecvTimeoutError::Timeout`] if no lease ended in that time.
     /// - [`RecvTimeoutError::Closed`] if the stream is closed and empty.
     pub fn recv_timeout(&mut self, timeout: Duration) -> Result<EndEvent<K>, RecvTimeoutError> {
-        receive::recv_timeout(self.recv_async(), timeout)
+        receive::recv_timeout(poll_fn(|cx| self.poll_recv(cx)), timeout)
     }
 
     /// Waits for the next event, on any executor. Returns `None` once the stream is closed and empty.
     ///
     /// The thread that ends the next lease wakes the task.
+    /// While it works off a backlog, it yields to the executor after every 16 events.
     ///
     /// # Cancel safety
     ///
@@ -166,6 +168,20 @@ impl<K> Subscription<K> {
         // Relaxed: this number is only reported.
         self.mailbox.lost.load(Ordering::Relaxed)
     }
+
+    fn poll_recv(&mut self, cx: &Context<'_>) -> Poll<Option<EndEvent<K>>> {
+        if let Some(ended) = self.try_recv() {
+            return Poll::Ready(Some(ended));
+        }
+        self.mailbox.wait(cx.waker().clone());
+        // Looked at again, now that threads that end leases find the waker: see `Mailbox::wait`.
+        let closed = self.table.is_closed();
+        match self.try_recv() {
+            Some(ended) => Poll::Ready(Some(ended)),
+            None if closed => Poll::Ready(None),
+            None => Poll::Pending,
+        }
+    }
 }
 
 impl<K> Stream for Subscription<K> {
@@ -173,17 +189,9 @@ impl<K> Stream for Subscription<K> {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<EndEvent<K>>> {
         let this = self.get_mut();
-        if let Some(ended) = this.try_recv() {
-            return Poll::Ready(Some(ended));
-        }
-        this.mailbox.wait(cx.waker().clone());
-        // Looked at again, now that threads that end leases find the waker: see `Mailbox::wait`.
-        let closed = this.table.is_closed();
-        match this.try_recv() {
-            Some(ended) => Poll::Ready(Some(ended)),
-            None if closed => Poll::Ready(None),
-            None => Poll::Pending,
-        }
+        ready!(this.budget.spend(cx));
+        let next = this.poll_recv(cx);
+        this.budget.refill_unless_item(next)
     }
 }
 

@@ -376,7 +376,7 @@ fn a_place_that_another_member_has_just_lost_can_be_taken() {
 fn a_shard_that_fails_at_once_does_not_starve_other_tasks() {
     let mut member = Group::new(1).member(0);
     let mut task = Task::waiting(async {
-        for _ in 0..200 {
+        for _ in 0..30 {
             drop(member.recv_async().await.unwrap());
         }
     });

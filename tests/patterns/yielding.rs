@@ -1,0 +1,124 @@
+//! A task that works off the backlog of a receiver lets the other tasks of its thread run.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use leasehold::Sessions;
+use leasehold::clock::ManualClock;
+use leasehold::registry::{Change, Changes, Registry};
+use leasehold::shards::Shards;
+use leasehold::table::Subscription;
+
+use crate::support::table::holder;
+use crate::support::{TERM, Task, World};
+
+const BACKLOG: u64 = 2_000;
+
+/// Asserts that a task receives the whole backlog, and only a few items in each poll.
+#[track_caller]
+fn assert_yields(mut receive: impl AsyncFnMut() -> bool) {
+    let received = Cell::new(0);
+    let mut task = Task::new(async {
+        while received.get() < BACKLOG {
+            assert!(receive().await);
+            received.set(received.get() + 1);
+        }
+    });
+    loop {
+        let before = received.get();
+        let is_done = task.poll().is_some();
+        let in_a_row = received.get() - before;
+        assert!((1..=16).contains(&in_a_row), "{in_a_row} items in one poll");
+        if is_done {
+            return;
+        }
+        assert!(task.is_woken());
+    }
+}
+
+fn subscription(world: &World) -> Subscription<u64> {
+    let ends = world.table.subscribe(BACKLOG as usize).unwrap();
+    for key in 0..BACKLOG {
+        drop(world.table.try_acquire(&key, holder(1), TERM).unwrap());
+    }
+    ends
+}
+
+fn changes(registry: &Registry<u64, u64>) -> Changes<Change<u64, u64>> {
+    let changes = registry.watch().max_unread(2 * BACKLOG as usize + 1);
+    let me = registry.provider("ann", Duration::from_secs(3600));
+    for key in 0..BACKLOG {
+        drop(me.register(key, key).wait().unwrap());
+    }
+    changes
+}
+
+#[test]
+fn expiries_yield() {
+    let clock = ManualClock::new();
+    let sessions = Sessions::<u64, u64>::builder().clock(clock.clone()).build();
+    let mut expired = sessions.expired();
+    for key in 0..BACKLOG {
+        sessions.try_insert(key, key, TERM).unwrap();
+    }
+    clock.advance(2 * TERM);
+    sessions.sweep();
+    assert_yields(async || expired.recv_async().await.is_some());
+}
+
+#[test]
+fn ends_yield() {
+    let world = World::new();
+    let mut ends = world.leases.ends();
+    for key in 0..BACKLOG {
+        drop(world.acquire("ann", key));
+    }
+    assert_yields(async || ends.recv_async().await.is_some());
+}
+
+#[test]
+fn a_subscription_yields() {
+    let world = World::shared();
+    let mut ends = subscription(&world);
+    assert_yields(async || ends.recv_async().await.is_some());
+}
+
+#[test]
+fn changes_yield() {
+    let registry = Registry::default();
+    let mut changes = changes(&registry);
+    assert_yields(async || changes.recv_async().await.is_some());
+}
+
+#[test]
+fn a_shard_member_yields() {
+    let shards = Shards::new(BACKLOG);
+    let mut member = shards.member("ann", Duration::from_secs(3600));
+    let mut held = Vec::new();
+    assert_yields(async || member.recv_async().await.map(|shard| held.push(shard)).is_some());
+}
+
+#[test]
+fn a_receive_that_is_cancelled_as_it_yields_loses_nothing() {
+    let world = World::shared();
+    let mut ends = subscription(&world);
+    let polls = (0..2 * BACKLOG).filter_map(|_| Task::new(ends.recv_async()).poll().flatten());
+    assert!(polls.map(|end| end.key).eq(0..BACKLOG));
+}
+
+#[test]
+fn a_timeout_of_zero_drains_a_backlog() {
+    let world = World::shared();
+    let mut ends = world.leases.ends();
+    for key in 0..BACKLOG {
+        drop(world.acquire("ann", key));
+    }
+    let mut reports = subscription(&world);
+    let registry = Registry::default();
+    let mut changes = changes(&registry);
+    for _ in 0..BACKLOG {
+        ends.recv_timeout(Duration::ZERO).unwrap();
+        reports.recv_timeout(Duration::ZERO).unwrap();
+        changes.recv_timeout(Duration::ZERO).unwrap();
+    }
+}
