@@ -434,13 +434,15 @@ fn find(site: &mut Site) -> Scene {
 /// The key is held without an entry. In another process, its value does not decode.
 fn find_or_register(site: &mut Site) -> Scene {
     let leases = site.leases();
-    let (registries, key): ([Registry<String, u64>; 3], _) = if site.is_local() {
-        (for_each_party(leases[OWNER].clone().into()), "mail")
+    let (registries, held): ([Registry<String, u64>; 3], Box<dyn Send>) = if site.is_local() {
+        let held = leases[OWNER].holder("owner", LONG).acquire("mail").wait().unwrap();
+        (for_each_party(leases[OWNER].clone().into()), Box::new(held))
     } else {
         let open = |leases| Registry::on(leases, "services").wait().unwrap();
-        (leases.each_ref().map(open), "registry/services/mail")
+        let texts = Registry::<String, String>::on(&leases[OWNER], "services").wait().unwrap();
+        let held = texts.provider("owner", LONG).register("mail", "text".into()).wait().unwrap();
+        (leases.each_ref().map(open), Box::new(held))
     };
-    let held = leases[OWNER].holder("owner", LONG).acquire(key).wait().unwrap();
     let providers = [0, 1].map(|waiter| registries[waiter].provider(NAMES[waiter], TERM));
     let request = async move |waiter: usize| match providers[waiter]
         .find_or_register("mail", 1)

@@ -65,6 +65,14 @@ impl AcquireError {
     }
 
     #[cold]
+    pub(in crate::leases) fn reserved_key(key: &str) -> Self {
+        let reason = "has a shape that is reserved for the stored keys of other leases";
+        Self::Failed(
+            format!("the key {key:?} {reason}: give your keys a prefix of their own").into(),
+        )
+    }
+
+    #[cold]
     pub(in crate::leases) fn invalid_limit(limit: usize) -> Self {
         let allowed = format!(
             "1 to {MAX_PERMITS} in process, or 1 to {MAX_REMOTE_HOLDERS} on a remote backend"

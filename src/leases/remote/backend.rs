@@ -9,7 +9,7 @@ use core::time::Duration;
 
 use super::connection::ScopeLink;
 use super::driver::Remote;
-use super::gate;
+use super::{gate, reserved};
 use crate::id::{HolderId, Token};
 use crate::idle::Storage;
 use crate::key::Key;
@@ -106,8 +106,14 @@ impl<K: Key, R: Key> Backend<K> for RemoteBackend<K, R> {
         if options.max_waiters != MaxWaiters::UNBOUNDED {
             return Err(AcquireError::remote_max_waiters());
         }
+        let key = (self.remote_key)(&own.key);
+        if own.role() == Role::Plain
+            && let Some(text) = self.remote.key_text(&key)
+        {
+            reserved::check(&text, self.scope())?;
+        }
         own.expect_remote_grant();
-        self.remote.send(own, (self.remote_key)(&own.key), options, self.scope())?;
+        self.remote.send(own, key, options, self.scope())?;
         self.remote.turn(own.id(), waker)
     }
 

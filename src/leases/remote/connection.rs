@@ -17,6 +17,8 @@ pub(super) struct ScopeLink {
     pub(super) id: ScopeId,
     /// Its requests [pin](crate::grantor#pins) their grants.
     pub(super) pins: bool,
+    /// Where the user's key begins in a stored key. `None`: a pattern chooses the keys.
+    pub(super) user_key_at: Option<usize>,
     /// Read and written under the lock of the connection's state.
     pub(super) is_closed: Mutex<bool>,
 }

@@ -5,6 +5,7 @@ use core::hash::BuildHasher;
 use core::mem;
 use core::task::Waker;
 use core::time::Duration;
+use std::borrow::Cow;
 
 use super::call::{RemoteCall, SendContext, TimingTicks};
 use super::own_state::OwnState;
@@ -101,8 +102,15 @@ impl<K: Key> Remote<K> {
         if role == Role::Plain {
             return None;
         }
-        let text = (key as &dyn Any).downcast_ref::<String>().cloned();
-        Some(role.stored_key(&text.or_else(|| self.grantor.key_text(key))?))
+        Some(role.stored_key(&self.key_text(key)?))
+    }
+
+    /// Returns the text under which the grantor stores a plain lease of a key, if that is known.
+    pub(super) fn key_text<'k>(&self, key: &'k K) -> Option<Cow<'k, str>> {
+        match (key as &dyn Any).downcast_ref::<String>() {
+            Some(text) => Some(Cow::Borrowed(text)),
+            None => self.grantor.key_text(key).map(Cow::Owned),
+        }
     }
 
     /// Returns a new call about a role of a key. A derived key replaces a `String`, and accompanies any other type.

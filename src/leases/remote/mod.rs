@@ -30,7 +30,7 @@
 //!
 //! | layer | files |
 //! |---|---|
-//! | what `Leases` and patterns call | `connect`; `backend`; `gate` for permits and shared leases; `scope`; `listing` |
+//! | what `Leases` and patterns call | `connect`; `backend`; `gate` for permits and shared leases; `scope`; `listing`; `reserved` |
 //! | the methods of a connection | `requests` to acquire; `keeper` to hold; `replies`; `connection` |
 //! | the lock, the timer and the effects | `driver`; `own_state` for forks |
 //! | plain data under that lock | `state`, with a `tenure` per request; `call`, `due_queue`, `lines`, `publication`, `metrics` |
@@ -51,6 +51,7 @@ mod own_state;
 mod publication;
 pub(super) mod replies;
 mod requests;
+mod reserved;
 pub(super) mod scope;
 mod state;
 mod tenure;

@@ -13,6 +13,7 @@ pub(crate) fn connect(leases: &Leases) -> Result<Connection, OpenError> {
 /// Returns the prefix of all keys of a pattern. Slashes are escaped, so that no prefix starts with another one.
 ///
 /// Processes of different versions meet on these keys: the format must not change.
+/// `leases/remote/reserved.rs` lists each `kind`, to keep plain leases off its keys.
 pub(crate) fn prefix(kind: &str, name: &str) -> Result<String, OpenError> {
     if !(1..=MAX_NAME_LEN).contains(&name.len()) || name.contains(char::is_control) {
         return Err(OpenError::InvalidName);

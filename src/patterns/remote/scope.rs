@@ -46,6 +46,6 @@ impl Leases {
     pub fn scope<K: Key + Display>(&self, name: &str) -> Result<Leases<K>, OpenError> {
         let connection = Connection::of(self).ok_or(OpenError::InProcess)?;
         let prefix = prefix("scope", name)?;
-        Ok(Scope::for_users(connection, move |key: &K| format!("{prefix}{key}")).leases().clone())
+        Ok(Scope::for_users(connection, prefix).leases().clone())
     }
 }

@@ -4,6 +4,7 @@ mod connection;
 mod election;
 mod reads;
 mod registry;
+mod reserved_keys;
 mod scope;
 mod shards;
 mod simulation;
@@ -88,7 +89,11 @@ impl Worker {
     }
 
     fn receive(&mut self) {
-        self.held.extend(iter::from_fn(|| Task::new(self.member.recv_async()).poll()?));
+        self.held.extend(iter::from_fn(|| {
+            // The first poll may only yield.
+            let mut next = Task::new(self.member.recv_async());
+            next.poll().or_else(|| next.run())?
+        }));
     }
 
     fn valid(&self) -> Vec<(u64, Token)> {

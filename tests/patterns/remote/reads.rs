@@ -69,6 +69,17 @@ fn assert_no_overlap<K: leasehold::Key>(
     assert!(price.enter().is_err(), "the former holder of {stored_key} still serves");
 }
 
+/// Checks that a holder serves, and that its namesake cannot take the lease over by the key that the crate has derived.
+fn assert_no_takeover<K: leasehold::Key>(
+    [_, two]: &[Process; 2],
+    price: &ReadLease<u64, K>,
+    stored_key: &str,
+) {
+    let next = now(two.leases().holder("ann", LONG).reacquire(stored_key));
+    assert!(matches!(next, Err(AcquireError::Failed(_))), "{next:?}");
+    assert!(price.enter().is_ok());
+}
+
 #[test]
 fn a_disconnected_holder_stops_serving_before_its_namesake_reacquires() {
     let (cluster, processes) = cluster(0);
@@ -80,11 +91,11 @@ fn a_disconnected_holder_stops_serving_before_its_namesake_reacquires() {
 
 #[test]
 fn a_permit_that_serves_reads_is_not_taken_over_by_its_stored_key() {
-    let (cluster, processes) = cluster(0);
+    let (_cluster, processes) = cluster(0);
     let permit = now(processes[0].leases().holder("ann", LONG).permit("price", 1)).unwrap();
     let price = ReadLease::new();
     price.serve(permit.as_lease(), 3).unwrap();
-    assert_no_overlap(&cluster, &processes, &price, &permit.as_lease().stored_key().unwrap());
+    assert_no_takeover(&processes, &price, &permit.as_lease().stored_key().unwrap());
 }
 
 #[test]
@@ -96,12 +107,12 @@ fn an_opened_read_lease_a_leader_and_a_shard_serve_without_another_round_trip() 
     price.serve(&lease, 3).unwrap();
     assert_no_overlap(&cluster, &processes, &price, "price");
 
-    let (cluster, processes) = super::cluster(0);
+    let (_cluster, processes) = super::cluster(0);
     let leader = now(election(&processes[0]).candidate("ann", LONG).campaign(1)).unwrap();
     processes[0].faults().set(Trouble::blocked());
     let price = ReadLease::new();
     price.serve(&leader, 3).unwrap();
-    assert_no_overlap(&cluster, &processes, &price, &leader.stored_key().unwrap());
+    assert_no_takeover(&processes, &price, &leader.stored_key().unwrap());
 
     let (cluster, processes) = super::cluster(0);
     let mut member = shards(&processes[0], 1).member("ann", LONG);
@@ -109,7 +120,7 @@ fn an_opened_read_lease_a_leader_and_a_shard_serve_without_another_round_trip() 
     processes[0].faults().set(Trouble::blocked());
     let price = ReadLease::new();
     price.serve(&shard, 3).unwrap();
-    assert_no_overlap(&cluster, &processes, &price, &shard.stored_key().unwrap());
+    assert_no_takeover(&processes, &price, &shard.stored_key().unwrap());
 }
 
 #[test]
