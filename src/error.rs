@@ -39,7 +39,7 @@ pub enum TryAcquireError {
     },
     /// Too many keys have the same hash.
     Crowded,
-    /// 2^46 resources were created in the table, so there are no higher fencing tokens.
+    /// The tables of this process have [run out](crate::docs::limits) of fencing tokens.
     Exhausted,
     /// The table was [closed](crate::table::LeaseTable::close).
     Closed,
@@ -69,7 +69,7 @@ pub enum ResourceError {
     },
     /// Too many keys have the same hash.
     Crowded,
-    /// 2^46 resources were created in the table, so there are no higher fencing tokens.
+    /// The tables of this process have [run out](crate::docs::limits) of fencing tokens.
     Exhausted,
 }
 
@@ -217,7 +217,7 @@ impl fmt::Display for ResourceError {
                 "too many keys have the same hash: check the `Hash` of the key type, and any custom hasher",
             ),
             Self::Exhausted => f.write_str(
-                "the table has no fencing tokens left after 2^46 resources: build a new one",
+                "the tables of this process have no fencing tokens left for new keys: restart it",
             ),
         }
     }

@@ -1,5 +1,8 @@
 //! Identifiers of a holder ([`HolderId`]), a grant ([`Token`]) and a table ([`TableId`]).
 
+#[cfg(feature = "serde")]
+mod serialized;
+
 use core::fmt;
 use core::num::{NonZeroU64, ParseIntError};
 use core::str::FromStr;
@@ -174,6 +177,9 @@ impl core::error::Error for InvalidHolder {}
 /// A renewal keeps the token. Tokens of different resources cannot be compared and are often equal, so only the key and
 /// the token together identify a grant. A token is never 0.
 ///
+/// The tokens of a table exceed 2^53, where JavaScript and Lua round numbers. So in a human-readable format, `serde` writes
+/// a token of 2^53 or more as a string of digits, and reads both forms.
+///
 /// The idea comes from the leases of Gray and Cheriton (SOSP 1989) and the sequencers of Chubby (Burrows, OSDI 2006).
 ///
 /// # Example
@@ -187,8 +193,6 @@ impl core::error::Error for InvalidHolder {}
 /// assert_eq!(token.get(), 3);
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "serde", serde(transparent))]
 #[doc(alias = "fencing token")]
 pub struct Token(NonZeroU64);
 

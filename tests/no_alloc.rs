@@ -141,7 +141,7 @@ fn inv_43_a_wheel_that_was_as_full_before_needs_none_either() {
 }
 
 /// The first grant of each round files its page, because a sweep took the page off the stack before. The sweep itself
-/// may allocate.
+/// may allocate. So may a key that has used up its stamps, which these rounds do not.
 #[test]
 fn nor_to_be_filed_with_the_sweeper() {
     let clock = leasehold::clock::ManualClock::new();
@@ -154,7 +154,7 @@ fn nor_to_be_filed_with_the_sweeper() {
         let _ends = reports.then(|| table.subscribe(100).unwrap());
         drop(table.try_acquire(&1, holder(1), DAY).unwrap());
         let (mut allocated, mut filed) = (0, 0);
-        for round in 0..10_000_u32 {
+        for round in 0..4_000_u32 {
             // Shorter each time, so that each lease is due before its page, until the page is visited.
             let term = 2 * HOUR - round % 1000 * SEC;
             allocated += allocations_in_one(round >= 100, || {
@@ -170,7 +170,7 @@ fn nor_to_be_filed_with_the_sweeper() {
             }
         }
         assert_eq!(allocated, 0);
-        assert!(filed > 9000, "filed {filed} times");
+        assert!(filed > 3600, "filed {filed} times");
     }
 }
 

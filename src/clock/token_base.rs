@@ -5,6 +5,8 @@
 //!
 //! The clock alone is not enough, as a hot key takes dozens of tokens per microsecond, and the clock can be set back. So
 //! [`CEILING`] stays above every token that this process has issued, and no instance starts below it.
+//!
+//! The tokens of a table have a scale of their own, in `table/store/incarnations.rs`.
 
 use std::time::UNIX_EPOCH;
 

@@ -56,9 +56,6 @@
 //! assert_eq!(acquire(&locks, "db", "bob", ttl), None);
 //! ```
 //!
-//! Return the whole token. Its `fence()` can fall after a restart, and a resource that has stored one would then reject the
-//! new holder.
-//!
 //! A session keeps its token for life. To rotate a credential or change the owner without freeing the key, keep that in
 //! the value too.
 //!

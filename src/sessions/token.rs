@@ -48,7 +48,7 @@ impl SessionToken {
     pub const INVALID: Self = Self { issuer: Issuer(0), fence: Token::new(1).unwrap() };
 
     /// Returns the token's lower 64 bits, for a [`Fence`](crate::Fence) or a protocol with numeric tokens. They rise per
-    /// key, but only within one `Sessions`: each starts at a random number.
+    /// key, also [across restarts](crate::docs::guide#persisting-tokens). They exceed 2^53, so send them to JavaScript as text.
     #[must_use]
     pub const fn fence(self) -> Token {
         self.fence

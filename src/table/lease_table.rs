@@ -132,7 +132,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// [`TryAcquireError`]: another holder has the resource, the lease is being revoked, the term is not allowed, or
     /// there is no room. Then the caller has no new lease, and keeps its earlier one.
     ///
-    /// There is one exception. About one call in 2^17 must move the resource to another slot, which ends the earlier
+    /// There is one exception. About one call in 4,000 must move the resource to another slot, which ends the earlier
     /// lease first. That call can then still fail if there is a waiter, another holder wins the race, or there is no
     /// room.
     ///

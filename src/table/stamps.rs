@@ -1,4 +1,4 @@
-//! A shortcut to the end of a slot's stamps, for tests. Without it, getting there takes 130,000 grants.
+//! A shortcut to the end of a slot's stamps, for tests. Without it, getting there takes 4,000 grants.
 
 use core::hash::BuildHasher;
 

@@ -1,12 +1,14 @@
 //! Ids, figures and reports as JSON, and back.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use leasehold::metrics::Stats;
 use leasehold::table::{EndCause, EndEvent, HolderId, LeaseInfo, Waiting};
 use leasehold::{Cause, End, Holding, Token};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::de::value::{self, I64Deserializer};
+use serde::{Deserialize, Serialize};
 
 use crate::support::{TERM, Task, World};
 
@@ -43,6 +45,31 @@ fn ids_are_numbers_and_wrong_ones_are_refused() {
     assert!(serde_json::from_str::<HolderId>("0").is_err());
     assert!(serde_json::from_str::<HolderId>(&u64::MAX.to_string()).is_err());
     assert!(serde_json::from_str::<Token>("0").is_err());
+}
+
+#[test]
+fn a_token_that_a_double_could_round_is_a_string() {
+    let token = |number| Token::new(number).unwrap();
+    assert_eq!(round_trip(&token((1 << 53) - 1)), "9007199254740991");
+    assert_eq!(round_trip(&token(1 << 53)), r#""9007199254740992""#);
+    assert_eq!(round_trip(&token(u64::MAX)), r#""18446744073709551615""#);
+    assert_eq!(round_trip(&BTreeMap::from([(token(7), 1)])), r#"{"7":1}"#);
+    round_trip(&BTreeMap::from([(token(u64::MAX), 1)]));
+}
+
+#[test]
+fn a_token_is_read_from_a_number_or_a_string() {
+    for number in [1, 1 << 53, u64::MAX] {
+        for json in [format!("{number}"), format!(r#""{number}""#)] {
+            assert_eq!(serde_json::from_str::<Token>(&json).unwrap().get(), number);
+        }
+    }
+    for json in [r#""0""#, r#""""#, r#""x""#, r#""18446744073709551616""#, "-1", "1.5", "null"] {
+        assert!(serde_json::from_str::<Token>(json).is_err(), "{json}");
+    }
+    // Formats such as TOML have only signed integers.
+    let signed = |number| Token::deserialize(I64Deserializer::<value::Error>::new(number)).ok();
+    assert_eq!([7, 0, -7].map(signed), [Token::new(7), None, None]);
 }
 
 #[test]

@@ -229,9 +229,12 @@ pub(crate) fn assert_full<K: AnyKey, S: BuildHasher>(
     assert!(places[0].page == places[1].page, "of one page: {places:?}");
 }
 
+/// The bits of a token below its incarnation.
+pub(crate) const STAMP_BITS: u32 = 13;
+
 /// Returns how often the slot of a lease can be granted after it. A model's slots have stamps up to 3.
 pub(crate) fn stamps_left(token: Token) -> u64 {
-    3 - (token.get() & ((1 << 18) - 1))
+    3 - (token.get() & ((1 << STAMP_BITS) - 1))
 }
 
 /// The work of one thread of a [race](Outcomes::race).

@@ -1,6 +1,6 @@
 //! Tokens rise from one instance to the next: after a restart, and within a process.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fs, process, thread};
@@ -13,11 +13,12 @@ use leasehold::registry::Registry;
 use leasehold::shards::Shards;
 use leasehold::table::{HolderId, LeaseTable, Lost};
 use leasehold::testing::store::Store;
-use leasehold::{KeyedLock, KeyedRwLock, Leases, LockedMap, Pool, RwLeases, Token};
+use leasehold::{KeyedLock, KeyedRwLock, Leases, LockedMap, Pool, RwLeases, Sessions, Token};
 
 use crate::support::keys::{Census, Odd};
 use crate::support::own_process;
 use crate::support::process::this_test;
+use crate::support::table::STAMP_MAX;
 
 const TERM: Duration = Duration::from_secs(3600);
 const GRANTS: usize = 200;
@@ -126,6 +127,35 @@ const SOURCES: &[(&str, Source)] = &[
     }),
 ];
 
+fn bounded() -> Leases<u64> {
+    Leases::from(LeaseTable::builder().max_capacity(10).build().unwrap())
+}
+
+fn grant(table: &LeaseTable<u64>, key: u64) -> Token {
+    table.try_acquire(&key, HolderId::new(1).unwrap(), TERM).unwrap().token()
+}
+
+/// The sources that have a table's tokens, which are on a larger scale.
+const TABLES: &[(&str, Source)] = &[
+    ("LeaseTable", || {
+        let table = LeaseTable::new();
+        Box::new(move || grant(&table, 1))
+    }),
+    ("bounded Leases", || plain(&bounded())),
+    ("permits of bounded Leases", || {
+        let me = bounded().holder("ann", TERM);
+        Box::new(move || me.permit(1, 1).wait().unwrap().token().into_parts().1)
+    }),
+    ("Sessions", || {
+        let sessions = Sessions::<u64, u64>::new();
+        Box::new(move || {
+            let token = sessions.try_insert(1, 1, TERM).unwrap();
+            sessions.remove(&1, token).unwrap();
+            token.fence()
+        })
+    }),
+];
+
 /// Runs `program` in several processes, one after the other. It gets a directory that outlives them, and its run number.
 fn restarting(runs: usize, program: fn(&Path, i64)) {
     if let Some(database) = env::var_os(DATABASE) {
@@ -171,7 +201,6 @@ fn assert_writes_are_accepted(database: &Path, sources: &[(&str, Source)], run: 
         let mut grant = create();
         for _ in 0..GRANTS {
             let writer = [run, i64::try_from(grant().get()).unwrap()];
-            assert!(writer[1] < 1 << 53, "JSON would round a token of {name}");
             if stored <= writer {
                 stored = writer;
             } else {
@@ -189,16 +218,68 @@ fn a_restarted_program_is_not_fenced_out_by_its_stored_tokens() {
 }
 
 #[test]
+fn the_tokens_of_a_table_rise_across_twenty_restarts() {
+    restarting(20, |database, _| assert_writes_are_accepted(database, TABLES, 0));
+}
+
+/// Asserts that `first` is above the token that the earlier run has stored, and stores `last`.
+fn assert_follows(database: &Path, first: Token, last: Token) {
+    let earlier = load(database, "last")[0];
+    assert!(i64::try_from(first.get()).unwrap() > earlier, "{first} follows {earlier}");
+    store(database, "last", [last.get().try_into().unwrap(), 0]);
+}
+
+#[test]
+fn the_tokens_of_a_table_rise_after_a_million_new_keys_and_a_pause() {
+    restarting(8, |database, run| {
+        let table = LeaseTable::new();
+        let first = grant(&table, 0);
+        let keys = if run == 1 { 1_000_000 } else { 1 };
+        assert_follows(database, first, (1..=keys).map(|key| grant(&table, key)).max().unwrap());
+        if run == 1 {
+            thread::sleep(Duration::from_secs(3));
+        }
+    });
+}
+
+#[test]
+fn the_tokens_of_a_table_rise_after_a_hot_key_in_256_shards() {
+    restarting(3, |database, _| {
+        let table = LeaseTable::builder().shards(256).build().unwrap();
+        let first = grant(&table, 1);
+        let mut last = first;
+        // Skipping stamps makes the key as hot as in an optimised build.
+        for _ in 0..2 * 40_000_000 / STAMP_MAX {
+            _ = table.skip_stamps(&1, 1);
+            last = grant(&table, 1);
+        }
+        assert!(last.get() - first.get() > 30_000_000);
+        assert_follows(database, first, last);
+    });
+}
+
+/// A shard reserves numbers for its keys, which must not put a short run far ahead of the clock.
+#[test]
+fn the_tokens_of_a_table_rise_after_a_short_run_in_many_shards() {
+    restarting(3, |database, _| {
+        let table = LeaseTable::builder().shards(4096).build().unwrap();
+        let first = grant(&table, 0);
+        assert_follows(database, first, (1..4096).map(|key| grant(&table, key)).max().unwrap());
+    });
+}
+
+#[test]
+fn only_the_tokens_of_a_table_are_too_large_for_a_double() {
+    for &(name, create) in SOURCES {
+        assert!(create()().get() < 1 << 53, "{name}");
+    }
+    for &(name, create) in TABLES {
+        assert!(create()().get() > 1 << 53, "{name} is below the tokens of earlier releases");
+    }
+}
+
+#[test]
 fn a_run_number_orders_the_tokens_of_every_source() {
-    const TABLES: &[(&str, Source)] = &[
-        ("LeaseTable", || {
-            let table = LeaseTable::<u64>::new();
-            Box::new(move || table.try_acquire(&1, HolderId::mint(), TERM).unwrap().token())
-        }),
-        ("no fast path", || {
-            plain(&Leases::from(LeaseTable::builder().max_capacity(10).build().unwrap()))
-        }),
-    ];
     restarting(3, |database, run| {
         assert_writes_are_accepted(database, SOURCES, run);
         assert_writes_are_accepted(database, TABLES, run);
@@ -219,9 +300,32 @@ fn a_restarted_table_rejects_the_tokens_of_the_earlier_one() {
     });
 }
 
+/// The earlier tables stay in use, and get the same keys.
+#[test]
+fn live_tables_rise_above_and_reject_each_other() {
+    let mut tables = Vec::new();
+    let mut tokens = BTreeSet::new();
+    for round in 0..20 {
+        let table = LeaseTable::<u64>::builder().shards(4096).build().unwrap();
+        let first = grant(&table, u64::MAX);
+        assert!(Some(&first) > tokens.last());
+        tables.push(table);
+        for key in round * 200..(round + 1) * 200 {
+            let leases = tables.iter().map(|table| table.try_acquire(&key, HolderId::mint(), TERM));
+            let leases = Vec::from_iter(leases.map(Result::unwrap));
+            for (table, other) in tables.iter().skip(1).zip(&leases) {
+                assert_eq!(table.release_by_key(&key, other.token()), Err(Lost::Gone));
+            }
+            for lease in leases {
+                assert!(tokens.insert(lease.token()), "two tables have one token");
+            }
+        }
+    }
+}
+
 #[test]
 fn a_new_instance_continues_above_the_earlier_one() {
-    for &(name, create) in SOURCES {
+    for &(name, create) in SOURCES.iter().chain(TABLES) {
         let mut earlier = create();
         let last = (0..GRANTS).map(|_| earlier()).max();
         drop(earlier);

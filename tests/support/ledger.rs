@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use leasehold::Token;
 use leasehold::table::HolderId;
 
-use super::table::STAMP_MAX;
+use super::table::{STAMP_BITS, STAMP_MAX};
 
 /// What is known about one grant, in ticks of the clock.
 #[derive(Clone, Copy, Debug)]
@@ -129,7 +129,7 @@ impl Ledger {
                 let expired = next.granted_by > one.deadline;
                 // If a holder acquires the resource again, this ends its own lease. With the last stamp of a slot that
                 // is so even if another holder gets the next slot first, and the request is refused.
-                let is_last = one.token.get() & ((1 << 18) - 1) == STAMP_MAX;
+                let is_last = one.token.get() & ((1 << STAMP_BITS) - 1) == STAMP_MAX;
                 let superseded = one.holder == next.holder || is_last;
                 let ended = one.ended || superseded || revoked.contains(&one.token.get());
                 assert!(ended || expired, "{one:?} ended early, for {next:?}");

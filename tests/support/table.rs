@@ -36,7 +36,9 @@ pub const RETENTION_MAX: Duration = Duration::from_secs(3 * 86_400);
 /// The number of slots of a page.
 pub const SLOTS: u64 = if cfg!(leasehold_tiny) { 6 } else { 48 };
 /// The last stamp of a slot.
-pub const STAMP_MAX: u64 = if cfg!(leasehold_tiny) { 7 } else { (1 << 17) - 1 };
+pub const STAMP_MAX: u64 = if cfg!(leasehold_tiny) { 7 } else { (1 << 12) - 1 };
+/// The bits of a token below its incarnation.
+pub const STAMP_BITS: u32 = 13;
 
 pub fn holder(number: u64) -> HolderId {
     HolderId::new(number).expect("tests use small numbers")

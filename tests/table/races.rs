@@ -102,12 +102,13 @@ fn judge(mine: &Owned, renewed: Result<(), RenewError>, taken: Result<Owned, Try
             assert_eq!(mine.check(), Ok(mine.token()));
         }
         (Err(RenewError::Lost(lost)), Ok(theirs)) => {
+            let is_last_stamp = mine.token().get() & STAMP_MAX == STAMP_MAX;
             match lost {
                 Lost::GrantedAgain { token, .. } => {
                     assert!(token.is_none_or(|t| t == theirs.token()));
                 }
                 // The slot had no stamps left, and does not know the newer lease.
-                Lost::Expired | Lost::Gone if cfg!(leasehold_tiny) => {}
+                Lost::Expired | Lost::Gone if cfg!(leasehold_tiny) || is_last_stamp => {}
                 other => panic!("{other}"),
             }
             assert!(theirs.token() > mine.token());

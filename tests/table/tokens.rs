@@ -123,7 +123,7 @@ fn inv_02_tokens_rise_when_the_stamps_are_used_up() {
             }
         }
     }
-    let incarnation = |grant: Grant| grant.token().get() >> 18;
+    let incarnation = |grant: Grant| grant.token().get() >> STAMP_BITS;
     assert!(incarnation(newest) >= incarnation(kept) + 3, "it has moved three times");
     let _held = granted_again(&table, 7);
     assert_eq!(table.resource_count(), 1, "slots without stamps do not count");

@@ -132,7 +132,7 @@ fn inv_35_stamps_that_run_out_keep_the_queue() {
         last = lease.token();
         next = behind;
     }
-    assert!(last.get() >> 18 > first.get() >> 18, "it is in another slot");
+    assert!(last.get() >> STAMP_BITS > first.get() >> STAMP_BITS, "it is in another slot");
     assert_eq!(queue(&table, 1), [holder(rounds - 1)]);
     assert_eq!(table.stats().hand_overs, rounds - 3);
 }

@@ -67,8 +67,8 @@ choice! {
 /// The latest deadline.
 const LAST: u64 = TICK_MAX - TICK_SLACK;
 /// Bits of a stamp in a token, and of an incarnation.
-const STAMP_BITS: u32 = 18;
-const INCARNATION_BITS: u32 = 46;
+const STAMP_BITS: u32 = 13;
+const INCARNATION_BITS: u32 = 51;
 
 /// Takes the steps of the input. Panics if the word and the model differ, or if a value comes back.
 pub fn run(input: Input) {
@@ -253,7 +253,8 @@ fn check_parts((first, second, third): (u64, u64, u64)) {
 
     let (token, of, at) = fuzzing::token_round_trip(incarnation, stamp);
     assert_eq!((of, at), (incarnation, stamp), "the parts of token {token:#x}");
-    let (other_incarnation, other_stamp) = (third % (1 << INCARNATION_BITS), third >> 46);
+    let (other_incarnation, other_stamp) =
+        (third % (1 << INCARNATION_BITS), third >> INCARNATION_BITS);
     let (other, ..) = fuzzing::token_round_trip(other_incarnation, other_stamp);
     let order = (incarnation, stamp).cmp(&(other_incarnation, other_stamp));
     assert_eq!(token.cmp(&other), order, "the order of {token:#x} and {other:#x}");

@@ -180,7 +180,7 @@ impl<K: Key> Holder<K> {
     ///
     /// The previous lease ends with [`Cause::Taken`](crate::Cause::Taken), and the new one has a larger token. Waiters
     /// keep their places in the queue. There are two exceptions: a lease that is being revoked is not taken over, and
-    /// once in 2^17 grants of a key, its waiters are served first.
+    /// about once in 4,000 grants of a key in a table, its waiters are served first.
     ///
     /// Concurrent workers must have different names, or they keep taking the lease from each other.
     ///

@@ -55,7 +55,8 @@ impl<K: Key, S: BuildHasher + Send + Sync, C: Clock> PermitHost<K> for Engine<K,
         let mut last = shard.counters.permit_token.lock();
         let (incarnation, stamp) = token_parts(*last);
         // An incarnation lasts until its stamps run out, or an inserted key draws a later one.
-        let is_current = (1..STAMP_MAX).contains(&stamp) && shard.last_incarnation() == incarnation;
+        let is_current =
+            (1..STAMP_MAX).contains(&stamp) && shard.counters.incarnations.last() == incarnation;
         let fresh = if is_current { None } else { shard.incarnation() };
         *last = fresh.map_or(last.saturating_add(1), |incarnation| token_bits(incarnation, 1));
         Token::new(*last).expect("it is at least 1")

@@ -4,12 +4,12 @@ use core::ptr::NonNull;
 
 use crossbeam_utils::CachePadded;
 
-use crate::clock::{Clock, wall};
+use crate::clock::Clock;
 use crate::counters::stripes::Stripes;
+use crate::sync::Lock;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::pin::Pinned;
 use crate::sync::std_arc::Arc;
-use crate::sync::{IS_REPLAYABLE, Lock};
 use crate::table::events::ended::{EndCause, EndEvent};
 use crate::table::events::hub::Hub;
 use crate::table::store::admission::Admission;
@@ -20,9 +20,10 @@ use crate::table::store::directory::{DEPTH_MAX, Directory};
 use crate::table::store::due_pages::DuePages;
 use crate::table::store::hash::{Hash, Seeded};
 use crate::table::store::hash_range::HashRange;
+use crate::table::store::incarnations::{Incarnations, Supply};
 use crate::table::store::memory::arena::{Arena, TickWindow};
 use crate::table::store::page::Page;
-use crate::table::store::word::{INCARNATION_MAX, Word};
+use crate::table::store::word::Word;
 use crate::table::waiting::locked::LockedQueues;
 
 /// A directory may have `1 << DEPTH_SLACK` entries for each page. This leaves room for hashes that are unevenly
@@ -31,17 +32,6 @@ const DEPTH_SLACK: u32 = 8;
 
 /// A page is *shallow* if at most this many bits of the hash select it, or if it is the only one of its shard.
 const SHALLOW_BITS: u32 = 6;
-
-/// A table counts its incarnations from a random number of so many bits. Its tokens are then below 2^53 for the first 2^34
-/// insertions.
-const ORIGIN_BITS: u32 = 34;
-
-/// Returns what a new table counts its incarnations from, so that it rejects the tokens of other tables.
-///
-/// A token has no room for the time, which would also order them.
-fn random_origin() -> u64 {
-    if IS_REPLAYABLE { 0 } else { wall::nonce() >> (u64::BITS - ORIGIN_BITS) }
-}
 
 /// The settings of the builder that operations need. Times are in ticks.
 #[derive(Clone, Copy, Debug)]
@@ -142,10 +132,6 @@ pub(crate) struct Shard<K> {
     pub(crate) directory: Directory<K>,
     pub(crate) arena: Arc<Arena<K>>,
     pub(crate) due_pages: Arc<DuePages<K>>,
-    /// The number of shards of the table.
-    shards: u64,
-    /// What the shard counts its incarnations from.
-    origin: u64,
     /// The number of pages in use.
     pages: AtomicU64,
     pub(crate) queues: Box<CachePadded<LockedQueues>>,
@@ -154,10 +140,7 @@ pub(crate) struct Shard<K> {
 }
 
 pub(crate) struct Counters {
-    /// The last incarnation that was drawn. Shards count from consecutive origins in steps of `shards`, so no two keys
-    /// of a table have the same incarnation: pages go from shard to shard, and a stale handle knows its lease by the
-    /// incarnation.
-    incarnations: AtomicU64,
+    pub(crate) incarnations: Incarnations,
     /// The last token that the [permit table](super::permit_host) drew, or 0.
     pub(crate) permit_token: Lock<u64>,
 }
@@ -185,10 +168,9 @@ impl<K> Shard<K> {
         }
         let shortcut = Shortcut::new(&pages, shards.ilog2());
         let mut all = Vec::with_capacity(shards);
-        let origin = random_origin();
-        for (number, pages) in pages.chunks(1 << depth).enumerate() {
-            let incarnations = (origin + number as u64, shards as u64);
-            all.push(Self::new(pages, incarnations, shortcut.clone(), arena, due_pages).into());
+        let supply = Supply::new();
+        for pages in pages.chunks(1 << depth) {
+            all.push(Self::new(pages, supply.clone(), shortcut.clone(), arena, due_pages).into());
         }
         (all.into(), shortcut)
     }
@@ -196,7 +178,7 @@ impl<K> Shard<K> {
     /// Makes a shard with these pages. Their number is a power of two, and they are in the order of their prefixes.
     fn new(
         pages: &[NonNull<Page<K>>],
-        (origin, shards): (u64, u64),
+        supply: Supply,
         shortcut: Shortcut<K>,
         arena: &Arc<Arena<K>>,
         due_pages: &Arc<DuePages<K>>,
@@ -206,11 +188,9 @@ impl<K> Shard<K> {
             arena: arena.clone(),
             due_pages: due_pages.clone(),
             counters: CachePadded::new(Counters {
-                incarnations: AtomicU64::new(origin),
+                incarnations: Incarnations::new(supply),
                 permit_token: Lock::new(0),
             }),
-            shards,
-            origin,
             pages: AtomicU64::new(pages.len() as u64),
             queues: Box::default(),
         }
@@ -247,34 +227,16 @@ impl<K> Shard<K> {
 
     /// Draws the next incarnation: larger than that of every slot that was announced before the call (invariant P9).
     /// Returns `None` if they are used up.
+    #[inline]
     pub(crate) fn incarnation(&self) -> Option<u64> {
-        // Relaxed: the caller has seen earlier announcements through the `insert` word of their page. Its Release
-        // and Acquire order their draws before this one, and draws of one counter rise in their order.
-        let next =
-            self.counters.incarnations.fetch_add(self.shards, Ordering::Relaxed) + self.shards;
-        if next > INCARNATION_MAX {
-            // Relaxed: every later draw fails too. This only keeps failed draws from wrapping the counter.
-            self.counters.incarnations.store(INCARNATION_MAX, Ordering::Relaxed);
-            return None;
-        }
-        Some(next)
+        // The caller has seen earlier announcements through the `insert` word of their page. Its Release and Acquire
+        // order their draws before this one.
+        self.counters.incarnations.draw()
     }
 
     /// Returns whether the shard has never had a key, and has drawn no token.
     pub(crate) fn is_unused(&self) -> bool {
-        self.last_incarnation() == self.origin
-    }
-
-    /// Returns the last incarnation that was drawn.
-    pub(crate) fn last_incarnation(&self) -> u64 {
-        // Relaxed: a grant that came before the call drew its incarnation before, so this finds that one or a later one.
-        self.counters.incarnations.load(Ordering::Relaxed)
-    }
-
-    #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
-    pub(crate) fn set_incarnations(&self, last: u64) {
-        // Relaxed: the test has only one thread.
-        self.counters.incarnations.store(last, Ordering::Relaxed);
+        self.counters.incarnations.last() == 0
     }
 
     /// Returns the shard and the page at a cursor, or `None` after the last page.

@@ -24,10 +24,9 @@ fn trace(start: u64, seed: u64) -> Vec<String> {
     let clock = ManualClock::starting_at(start);
     let builder = LeaseTable::builder().shards(2).hasher(FixedState::default());
     let mut table = builder.clock(clock.clone()).build().unwrap();
-    Arc::get_mut(&mut table.engine).unwrap().hasher.seed = seed;
-    for (number, shard) in (0..).zip(&table.engine.shards) {
-        shard.set_incarnations(number);
-    }
+    let engine = Arc::get_mut(&mut table.engine).unwrap();
+    engine.hasher.seed = seed;
+    engine.count_incarnations_after(0);
     let mut rng = Rng::with_seed(seed);
     let mut grants = Vec::new();
     let mut trace = Vec::new();

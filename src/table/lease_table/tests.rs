@@ -5,17 +5,21 @@ use std::time::{Duration, Instant};
 use crate::clock::{Clock, ManualClock};
 use crate::error::{Lost, ResourceError, TryAcquireError};
 use crate::id::HolderId;
+use crate::key::Key;
 use crate::key::hasher::DefaultHashBuilder;
+use crate::sync::std_arc::Arc;
 use crate::sync::thread;
 use crate::table::builder::Builder;
 use crate::table::engine::shard::Shard;
+use crate::table::engine::state::Engine;
 use crate::table::events::backpressure::tests::meets_pressure;
 use crate::table::events::ended::Causes;
 use crate::table::lease_table::LeaseTable;
 use crate::table::store::hash::Hash;
+use crate::table::store::incarnations::{Incarnations, Supply};
 use crate::table::store::page::Page;
 use crate::table::store::slot::SLOTS;
-use crate::table::store::word::{DEADLINE_MAX, INCARNATION_MAX, STAMP_MAX};
+use crate::table::store::word::{DEADLINE_MAX, INCARNATION_MAX, STAMP_BITS, STAMP_MAX};
 use crate::table::waiting::waiters::Request;
 use crate::threads::alarm::Sleeper;
 
@@ -54,13 +58,23 @@ fn reports_stop_with_the_last_subscription() {
     }
 }
 
+impl<K: Key, S, C: Clock> Engine<K, S, C> {
+    /// Gives an unused table incarnations of its own, which follow `last`.
+    pub(super) fn count_incarnations_after(&mut self, last: u64) {
+        let supply = Supply::after(last);
+        for shard in &mut self.shards {
+            shard.counters.incarnations = Incarnations::new(supply.clone());
+        }
+    }
+}
+
 #[test]
 fn inv_12_incarnations_end_in_an_error_and_do_not_wrap() {
-    let table = builder().shards(1).build().unwrap();
+    let mut table = builder().shards(1).build().unwrap();
     let me = HolderId::new(1).unwrap();
-    table.engine().shards[0].set_incarnations(INCARNATION_MAX - 1);
+    Arc::get_mut(&mut table.engine).unwrap().count_incarnations_after(INCARNATION_MAX - 1);
     let last = table.try_acquire(&1, me, TERM).unwrap();
-    assert_eq!(last.token().get() >> 18, INCARNATION_MAX);
+    assert_eq!(last.token().get() >> STAMP_BITS, INCARNATION_MAX);
     for key in 2..100 {
         assert_eq!(table.try_acquire(&key, me, TERM).unwrap_err(), TryAcquireError::Exhausted);
         assert_eq!(table.resource(&key).unwrap_err(), ResourceError::Exhausted);
@@ -79,19 +93,16 @@ fn inv_12_incarnations_end_in_an_error_and_do_not_wrap() {
 fn inv_11_no_two_keys_of_a_table_have_the_same_incarnation() {
     let table = builder().shards(8).build().unwrap();
     let me = HolderId::new(1).unwrap();
-    let incarnation = |key| {
-        table.try_acquire(&key, me, TERM).unwrap().token().get()
-            >> crate::table::store::word::STAMP_BITS
-    };
+    let incarnation = |key| table.try_acquire(&key, me, TERM).unwrap().token().get() >> STAMP_BITS;
     let incarnations: std::collections::HashSet<u64> = (0..4000).map(incarnation).collect();
     assert_eq!(incarnations.len(), 4000);
 }
 
 #[test]
 fn inv_12_the_last_token_of_all_is_a_token() {
-    let table = builder().shards(1).build().unwrap();
+    let mut table = builder().shards(1).build().unwrap();
     let me = HolderId::new(1).unwrap();
-    table.engine().shards[0].set_incarnations(INCARNATION_MAX - 1);
+    Arc::get_mut(&mut table.engine).unwrap().count_incarnations_after(INCARNATION_MAX - 1);
     let mut tokens = Vec::new();
     let error = loop {
         match table.try_acquire(&1, me, TERM) {

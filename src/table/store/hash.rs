@@ -1,13 +1,13 @@
 //! The hash of a key, and the use of its bits.
 //!
 //! ```text
-//!  63                                              17           0
+//!  63                                              12           0
 //! ┌──────────┬─────────────────────────────┬──────┬──────────────┐
-//! │ shard    │ page, by the directory      │      │ tag 18       │
+//! │ shard    │ page, by the directory      │      │ tag 13       │
 //! └──────────┴─────────────────────────────┴──────┴──────────────┘
 //! ```
 //!
-//! A slot has the tag of its key in its identity, so a search compares few keys. The 16 lowest bits of the tag also
+//! A slot has the tag of its key in its identity, so a search compares few keys. The 8 lowest bits of the tag also
 //! choose the key's *home*: the slot at which a search begins.
 
 use core::hash::{BuildHasher, Hash as StdHash};
@@ -18,9 +18,9 @@ use crate::sync::{IS_REPLAYABLE, process};
 use crate::table::store::slot::SLOTS;
 use crate::table::store::word::{TAG_MASK, identity_bits};
 
-/// The number of a hash's low bits that choose its home. Their values are many more than the slots, whose number is not
-/// a power of two, so that every slot is the home of about as many hashes.
-const HOME_BITS: u32 = 16;
+/// The number of a hash's low bits that choose its home. Each slot is the home of five or six of their values, which
+/// collide 1% more often than equal shares would. A byte takes one instruction less to extract than the whole tag.
+const HOME_BITS: u32 = 8;
 
 const _: () = assert!(HOME_BITS <= TAG_MASK.count_ones(), "a tag chooses the home of its hash");
 

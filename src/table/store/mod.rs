@@ -5,6 +5,7 @@
 //! in the section "The data". From the bottom up:
 //!
 //! - [`word`]: one lease in 64 bits, and the rules by which it changes
+//! - [`incarnations`]: the numbers of insertions, which order tokens
 //! - [`slot`]: a word with its key and its holder. Every compare-exchange of a word is here
 //! - [`page`]: an array of slots. Keys are inserted, and the table grows, by pages
 //! - [`successors`]: the pages that replace a page, and the proposal to merge two
@@ -27,6 +28,7 @@ pub(crate) mod handle;
 pub(crate) mod hash;
 pub(crate) mod hash_range;
 pub(crate) mod horizon;
+pub(crate) mod incarnations;
 pub(crate) mod insertion;
 pub(crate) mod memory;
 pub(crate) mod page;

@@ -31,8 +31,9 @@ use core::fmt;
 pub(crate) const TICK_BITS: u32 = 42;
 /// The largest tick of a word.
 pub(crate) const TICK_MAX: u64 = (1 << TICK_BITS) - 1;
-/// The number of bits of a stamp within a token. Within a word it has one bit less.
-pub(crate) const STAMP_BITS: u32 = 18;
+/// The number of bits that a token has for its stamp. The highest is always zero, which the state of a session relies on.
+pub(crate) const STAMP_BITS: u32 = 13;
+/// The width of the stamp's field in a word. A stamp fills only its lower bits.
 const WORD_STAMP_BITS: u32 = 17;
 /// The last stamp. A vacant slot that has it is *dead*: it is not granted again until its page begins another life.
 /// Tiny in models and in the stress build, so that their slots run out of stamps all the time.
@@ -41,7 +42,7 @@ pub(crate) const STAMP_MAX: u64 = if cfg!(any(leasehold_loom, leasehold_shuttle)
 } else if cfg!(leasehold_tiny) {
     7
 } else {
-    (1 << WORD_STAMP_BITS) - 1
+    (1 << (STAMP_BITS - 1)) - 1
 };
 /// The number of bits of an incarnation within a token.
 pub(crate) const INCARNATION_BITS: u32 = 64 - STAMP_BITS;
@@ -536,7 +537,7 @@ impl fmt::Debug for Word {
 
 // ---- the fields beside the word --------------------------------------------------------------------
 
-/// Packs a grant's token: `[incarnation 46 | stamp 18]`.
+/// Packs a grant's token: `[incarnation 51 | stamp 13]`.
 #[inline]
 pub(crate) const fn token_bits(incarnation: u64, stamp: u64) -> u64 {
     incarnation << STAMP_BITS | stamp
@@ -548,7 +549,7 @@ pub(crate) const fn token_parts(token: u64) -> (u64, u64) {
     (token >> STAMP_BITS, token & ((1 << STAMP_BITS) - 1))
 }
 
-/// Packs a slot's `holder` field: `[stamp 18 | holder id 46]`. The id is 0 if the grant of that stamp has no holder.
+/// Packs a slot's `holder` field: `[stamp 13 | holder id 51]`. The id is 0 if the grant of that stamp has no holder.
 #[inline]
 pub(crate) const fn holder_bits(stamp: u64, holder: u64) -> u64 {
     stamp << (64 - STAMP_BITS) | holder
@@ -560,7 +561,7 @@ pub(crate) const fn holder_parts(bits: u64) -> (u64, u64) {
     (bits >> (64 - STAMP_BITS), bits & ((1 << (64 - STAMP_BITS)) - 1))
 }
 
-/// Packs a slot's `identity` field: `[incarnation 46 | tag 18]`. The incarnation is a number that the key gets whenever
+/// Packs a slot's `identity` field: `[incarnation 51 | tag 13]`. The incarnation is a number that the key gets whenever
 /// it is put into the table; the tag is a part of its hash.
 #[inline]
 pub(crate) const fn identity_bits(tag: u64, incarnation: u64) -> u64 {

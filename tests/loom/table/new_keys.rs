@@ -9,7 +9,7 @@ use leasehold::table::Grant;
 use loom::thread;
 
 use super::purges::{FLOOR_ONLY, purge};
-use crate::support::{Peek, Racer, TERM, Table, explore, holder, keys_at, table};
+use crate::support::{Peek, Racer, STAMP_BITS, TERM, Table, explore, holder, keys_at, table};
 
 /// An insertion without a pin has fewer loads than this.
 const LOADS_MAX: usize = 24;
@@ -159,6 +159,23 @@ fn new_key_against_restart() {
     }
 }
 
+/// Both threads may reserve the shard's first block. The loser draws from the winner's, and its own stays unused.
+#[test]
+fn two_first_incarnations() {
+    let keys = neighbours();
+    explore(2, &["distinct"], move |outcomes| {
+        let table = table(&ManualClock::new());
+        let racers = keys.map(|key| {
+            let table = table.clone();
+            Box::new(move || take(&table, key, 1)) as Racer<_>
+        });
+        let grants: [Option<Grant>; 2] = outcomes.race(racers);
+        let [one, other] = grants.map(|it| it.unwrap().token().get() >> STAMP_BITS);
+        assert_ne!(one, other);
+        outcomes.reach("distinct");
+    });
+}
+
 /// One of the two may publish the other's slot, or fail to announce its own.
 #[test]
 fn two_new_keys() {
@@ -171,7 +188,11 @@ fn two_new_keys() {
         });
         for (key, grant) in keys.into_iter().zip(outcomes.race(racers)) {
             assert_one_lease(&table, key, [grant, None]);
-            assert_eq!(grant.unwrap().token().get() % (1 << 18), 2, "no claim was given back");
+            assert_eq!(
+                grant.unwrap().token().get() % (1 << STAMP_BITS),
+                2,
+                "no claim was given back"
+            );
         }
         assert_eq!(table.stats().grants, 2);
         outcomes.reach("both");

@@ -13,7 +13,8 @@ use loom::thread;
 
 use crate::owned::{Owning, OwningResource};
 use crate::support::{
-    Hooked, Identity, Racer, TERM, Table, assert_full, explore, holder, keys, table, touch, twin_of,
+    Hooked, Identity, Racer, STAMP_BITS, TERM, Table, assert_full, explore, holder, keys, table,
+    touch, twin_of,
 };
 
 fn take(table: &Table, key: u64, who: u64) {
@@ -69,7 +70,7 @@ fn eviction_against_grant() {
         assert_eq!(lease.key(), Some(2));
         assert_eq!(table.len(), 3);
         // 2 was the second key in the shard, so its first tokens have incarnation 2.
-        let same = lease.token().get() >> 18 == 2;
+        let same = lease.token().get() >> STAMP_BITS == 2;
         outcomes.reach(if same { "kept" } else { "created again" });
         drop(lease);
     });
@@ -347,7 +348,7 @@ fn insertion_against_replacement() {
         // for the full page, and for the next one. If there are more, a claim was given up.
         let incarnations = [second, third].map(|resource| {
             let grant = resource.try_acquire(holder(1), TERM).unwrap().into_grant();
-            grant.token().get() >> 18
+            grant.token().get() >> STAMP_BITS
         });
         let given_up = incarnations.into_iter().max() > Some(4);
         outcomes.reach(if given_up { "given up" } else { "announced" });

@@ -13,8 +13,8 @@ use loom::thread;
 
 use crate::stalls::at_each_load;
 use crate::support::{
-    AnyKey, Collide, Hooked, Identity, Name, Peek, TERM, Table, assert_full, explore, holder,
-    keys_at, table, table_of, table_with, touch,
+    AnyKey, Collide, Hooked, Identity, Name, Peek, STAMP_BITS, TERM, Table, assert_full, explore,
+    holder, keys_at, table, table_of, table_with, touch,
 };
 
 /// The ticks after which the last use of a resource is no longer recent.
@@ -95,7 +95,7 @@ fn grant<K: AnyKey>() {
         clock.advance_ticks(STALE);
         touch(&table, first);
         let before = table.try_acquire(&K::from(granted), holder(9), TERM).unwrap();
-        let incarnation = before.token().get() >> 18;
+        let incarnation = before.token().get() >> STAMP_BITS;
         before.release().unwrap();
         assert_full(&table, [first, granted]);
         assert_eq!(table.place_of(&K::from(granted)).slot, Some(1));
@@ -116,7 +116,7 @@ fn grant<K: AnyKey>() {
         let seen = table.inspect(&K::from(granted)).unwrap();
         assert_eq!(seen.token, lease.token());
         assert!(seen.holder.is_none() || seen.holder == Some(holder(2)));
-        let is_kept = lease.token().get() >> 18 == incarnation;
+        let is_kept = lease.token().get() >> STAMP_BITS == incarnation;
         assert!(
             !is_kept || table.place_of(&K::from(last)).slot == Some(1),
             "where the grant was made"

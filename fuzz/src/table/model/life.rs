@@ -7,7 +7,7 @@ use leasehold::table::{HolderId, Lost};
 use super::time::{Deadline, Mark, Range, Ticks, Time};
 
 /// The number of low bits of a token that count the grants of one life. The other bits are the life's number.
-const STAMP_BITS: u32 = 18;
+const STAMP_BITS: u32 = 13;
 
 /// Returns the number of the life that a token belongs to.
 pub(super) fn life_of(token: u64) -> u64 {

@@ -1,0 +1,56 @@
+//! The `serde` forms of a [`Token`]: a number, or a string where a reader could round that number.
+
+use core::fmt;
+use core::num::NonZeroU64;
+
+use serde::de::{Error, Unexpected, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::Token;
+
+/// The largest integer that no other one rounds to as a double.
+const EXACT_MAX: u64 = (1 << f64::MANTISSA_DIGITS) - 1;
+
+impl Serialize for Token {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.get() > EXACT_MAX && serializer.is_human_readable() {
+            serializer.collect_str(self)
+        } else {
+            serializer.serialize_u64(self.get())
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Token {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        if deserializer.is_human_readable() {
+            deserializer.deserialize_any(NumberOrString)
+        } else {
+            // A binary format may not store what type comes next.
+            NonZeroU64::deserialize(deserializer).map(Self)
+        }
+    }
+}
+
+struct NumberOrString;
+
+impl Visitor<'_> for NumberOrString {
+    type Value = Token;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a fencing token: an integer from 1 to 2^64 - 1, as a number or a string")
+    }
+
+    fn visit_u64<E: Error>(self, number: u64) -> Result<Token, E> {
+        Token::new(number).ok_or_else(|| E::invalid_value(Unexpected::Unsigned(number), &self))
+    }
+
+    fn visit_i64<E: Error>(self, number: i64) -> Result<Token, E> {
+        let token = u64::try_from(number).ok().and_then(Token::new);
+        token.ok_or_else(|| E::invalid_value(Unexpected::Signed(number), &self))
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<Token, E> {
+        text.parse().map_err(|_| E::invalid_value(Unexpected::Str(text), &self))
+    }
+}
