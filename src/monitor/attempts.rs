@@ -3,7 +3,9 @@
 //! | event | level | when |
 //! |---|---|---|
 //! | `an attempt at a job failed` | info | its worker returns an error, panics or loses its lease |
-//! | `a job was buried` | warn | that attempt was the last, or its error is permanent |
+//! | `a job was postponed` | info | its worker chooses a delay, and that uses no attempt |
+//! | `a job was buried` | warn | a failed attempt was the last, or its error is permanent |
+//! | `a run of a periodic job was given up` | warn | the job repeats instead of a retry or a burial |
 //! | `a dead letter was discarded` | warn | an in-process queue has too many |
 //!
 //! They are queued, never emitted inline. Any caller of a queue may be the one that finds a lost claim, and a worker may have woken
@@ -17,12 +19,19 @@ use crate::threads::log::{CLAIMS_TARGET as TARGET, mark_wanted};
 const MAX_ERROR_BYTES: usize = 4_096;
 
 /// What has happened to a job.
-#[derive(Clone, Copy, PartialEq)]
-pub(crate) enum JobEvent {
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum JobEvent {
+    /// An attempt has failed, and the job is retried.
     Failed,
+    /// Its worker has chosen a delay, which uses no attempt.
+    Postponed,
+    /// An attempt has failed, and the job is buried.
     FailedAndBuried,
-    /// It was waiting for a retry.
+    /// An attempt has failed, and the job repeats instead of a retry.
+    FailedAndRepeated,
+    /// A batch has given up on it while it was waiting.
     Buried,
+    /// It was the oldest of too many dead letters.
     Discarded,
 }
 
@@ -66,17 +75,24 @@ pub fn failed_attempt(
 }
 
 impl JobEvent {
+    /// Returns whether only `tracing` wants the event.
+    #[inline]
+    pub(crate) fn is_minor(self) -> bool {
+        matches!(self, Self::Failed | Self::Postponed)
+    }
+
     /// Logs the event with the job's last attempt. The caller holds no lock.
     ///
     /// Only a queue in a database has a name, and only some types of keys have a text.
     #[inline]
-    pub(crate) fn log(self, queue: Option<&str>, key: Option<&str>, attempt: u32, error: &str) {
+    pub fn log(self, queue: Option<&str>, key: Option<&str>, attempt: u32, error: &str) {
         let error = &error[..error.floor_char_boundary(MAX_ERROR_BYTES)];
         #[cfg(feature = "tracing")]
         self.emit(queue, key, attempt, error);
 
         let verb = match self {
-            Self::Failed => return,
+            Self::Failed | Self::Postponed => return,
+            Self::FailedAndRepeated => "gave up a run, and will repeat,",
             Self::FailedAndBuried | Self::Buried => "was buried",
             Self::Discarded => "was discarded as the oldest dead letter,",
         };
@@ -90,7 +106,7 @@ impl JobEvent {
     #[cfg(feature = "tracing")]
     #[inline]
     fn emit(self, queue: Option<&str>, key: Option<&str>, attempt: u32, error: &str) {
-        let is_minor = self == Self::Failed;
+        let is_minor = self.is_minor();
         if is_minor && is_unwanted() {
             return;
         }
@@ -99,7 +115,7 @@ impl JobEvent {
         let error = error.to_owned();
         let enqueue = if is_minor { log::enqueue_minor } else { log::enqueue };
         enqueue(log::in_current_context(Box::new(move || {
-            if matches!(self, Self::Failed | Self::FailedAndBuried) {
+            if matches!(self, Self::Failed | Self::FailedAndBuried | Self::FailedAndRepeated) {
                 tracing::info!(
                     target: TARGET,
                     queue,
@@ -111,6 +127,20 @@ impl JobEvent {
             }
             match self {
                 Self::Failed => {}
+                Self::Postponed => {
+                    let attempt = mark_wanted(attempt);
+                    tracing::info!(target: TARGET, queue, key, attempt, error, "a job was postponed");
+                }
+                Self::FailedAndRepeated => {
+                    tracing::warn!(
+                        target: TARGET,
+                        queue,
+                        key,
+                        attempt,
+                        error,
+                        "a run of a periodic job was given up"
+                    );
+                }
                 Self::FailedAndBuried | Self::Buried => {
                     tracing::warn!(target: TARGET, queue, key, attempt, error, "a job was buried");
                 }

@@ -66,6 +66,15 @@ pub trait BackendClaim: Send + 'static {
     /// Sets how long the job waits for its next attempt if the lease is lost.
     fn delay_if_lost(&mut self, delay: Duration);
 
+    /// Says what a failure of this attempt means for a periodic job. The runner calls this whenever the handler asks for a
+    /// repeat, and the last call counts. The default does nothing.
+    ///
+    /// With a `delay`, an [`Outcome::Retry`] or a lost lease gives this run up: the job [repeats](Self::repeat_with) after
+    /// `delay` instead, but counts as failed. With `None`, or if the user has limited its attempts, it is retried as usual.
+    fn repeat_if_failed(&mut self, delay: Option<Duration>) {
+        let _ = delay;
+    }
+
     /// Returns whether the handler may have finished the job itself, in a database transaction for example. The end of
     /// the lease then does not indicate a hang, and the handler gets one more term to return.
     fn may_be_finished(&self) -> bool {
@@ -96,8 +105,8 @@ pub trait BackendClaim: Send + 'static {
         Reply::new(async { finished.await.map(|()| publish()) })
     }
 
-    /// Counts the job as finished, but keeps it for another run after `delay`, with all its attempts. A pending rerun takes
-    /// the place of that run. Calls `publish` if this succeeds. The default buries the job, and fails.
+    /// Counts the job as finished, but keeps it for another run after `delay`, with its attempts reset. A pending rerun
+    /// takes the place of that run. Calls `publish` if this succeeds. The default buries the job, and fails.
     ///
     /// # Errors
     ///
@@ -114,6 +123,19 @@ pub trait BackendClaim: Send + 'static {
         drop((delay, publish));
         let buried = self.end(Outcome::Bury { error: UNSUPPORTED.into() });
         Reply::new(async { buried.await.and(Err(UNSUPPORTED.into())) })
+    }
+
+    /// Delivers the job again after a delay that its handler has chosen, without counting an attempt. If the delay is zero,
+    /// or the user has limited the job's attempts, this is an [`Outcome::Retry`]. So is the default.
+    ///
+    /// # Errors
+    ///
+    /// The reply says why that was not recorded, or may not have been.
+    fn postpone(self, delay: Duration, error: String) -> Reply<Result<(), String>>
+    where
+        Self: Sized,
+    {
+        self.end(Outcome::Retry { delay, error })
     }
 
     /// Moves the job behind the ready ones, without counting an attempt. The default is [`Outcome::Return`].

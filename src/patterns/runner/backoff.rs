@@ -1,4 +1,4 @@
-//! Exponential backoff with jitter.
+//! When a failed job runs next: after an exponential backoff with jitter, or after its period.
 
 use core::hash::{BuildHasher, Hash};
 use core::time::Duration;
@@ -7,6 +7,10 @@ use foldhash::quality::FixedState;
 
 use crate::sync::panics;
 
+/// The attempts of a job, unless the user sets a limit. With the default backoff, they last for about seven hours.
+pub(crate) const DEFAULT_ATTEMPTS: u32 = 20;
+/// The shortest period of a job that keeps failing, unless its backoff is shorter.
+const FAILING_PERIOD_MIN: Duration = Duration::from_secs(1);
 /// The delay that follows a delay of zero, which doubling would never leave.
 const AFTER_ZERO: Duration = Duration::from_millis(10);
 
@@ -32,6 +36,18 @@ impl Backoff {
         let random = hash.unwrap_or_default() as u8;
         low + (high - low) / 256 * u32::from(random)
     }
+}
+
+/// Returns the delay after which a periodic job repeats if this attempt fails, or `None` if it is retried after `backoff`.
+#[inline]
+pub(super) fn repeat_on_failure(
+    period: Duration,
+    attempt: u32,
+    backoff: Duration,
+) -> Option<Duration> {
+    let gives_up = period < backoff || attempt >= DEFAULT_ATTEMPTS;
+    // A repeat resets the backoff, so a job without a period would fail in a tight loop.
+    gives_up.then(|| period.max(backoff.min(FAILING_PERIOD_MIN)))
 }
 
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]

@@ -15,6 +15,7 @@ use core::task::{Context, Poll, Waker, ready};
 use core::time::Duration;
 
 use super::backend::{BackendClaim, Outcome};
+use super::backoff::repeat_on_failure;
 use super::waits::Waits;
 use crate::id::Token;
 use crate::idle::{Phase, Relay};
@@ -42,6 +43,7 @@ pub(super) enum Ending {
     With(Outcome),
     Publishing(Publish),
     Repeating(Duration, Publish),
+    Postponing(Duration, String),
     Requeue,
 }
 
@@ -58,6 +60,8 @@ pub(super) trait AnyClaim: Send + Sync {
     fn stop_signal(&self) -> &StopSignal;
     /// Runs `change` under the lock, unless the choices were taken.
     fn choose(&self, change: &mut dyn FnMut(&mut Choices));
+    /// Chooses a repeat, and tells the queue what a failure means now: a handler that hangs never gets to an ending.
+    fn choose_repeat(&self, period: Duration, attempt: u32);
     /// Returns the handler's choices, and ignores later ones.
     fn take_choices(&self) -> Choices;
     fn delay_if_lost(&self, delay: Duration);
@@ -101,6 +105,8 @@ struct Held<C: BackendClaim> {
     /// `None` until the worker or the supervisor watches the lease, and while the supervisor polls it.
     loss: Option<Loss<C::LeaseKey>>,
     choices: Option<Choices>,
+    /// The delay of the retry, if this attempt fails.
+    backoff: Duration,
 }
 
 /// What the supervisor waits for, before it takes a job from its worker.
@@ -119,9 +125,10 @@ struct Renewals<K: Key> {
 
 impl<C: BackendClaim> ClaimCell<C> {
     pub(super) fn new(mut claim: C) -> Self {
+        let choices = Some(Choices::default());
         Self {
             watch: claim.lease().watch(),
-            held: Lock::new(Some(Held { claim, loss: None, choices: Some(Choices::default()) })),
+            held: Lock::new(Some(Held { claim, loss: None, choices, backoff: Duration::ZERO })),
             is_taken: AtomicBool::new(false),
             renewals: Lock::new(Renewals { limit: None, waits: None }),
             stop: StopSignal::new(),
@@ -237,12 +244,24 @@ impl<C: BackendClaim> AnyClaim for ClaimCell<C> {
         self.with(|held| held.choices.as_mut().map(change));
     }
 
+    fn choose_repeat(&self, period: Duration, attempt: u32) {
+        self.with(|held| {
+            if let Some(choices) = &mut held.choices {
+                choices.repeat_delay = Some(period);
+                held.claim.repeat_if_failed(repeat_on_failure(period, attempt, held.backoff));
+            }
+        });
+    }
+
     fn take_choices(&self) -> Choices {
         self.held.lock().as_mut().and_then(|held| held.choices.take()).unwrap_or_default()
     }
 
     fn delay_if_lost(&self, delay: Duration) {
-        self.with(|held| held.claim.delay_if_lost(delay));
+        self.with(|held| {
+            held.backoff = delay;
+            held.claim.delay_if_lost(delay);
+        });
     }
 
     fn confirmation_timeout(&self) -> Option<Duration> {
@@ -294,6 +313,7 @@ impl<C: BackendClaim> AnyClaim for ClaimCell<C> {
             Ending::With(outcome) => self.take().end(outcome),
             Ending::Publishing(publish) => self.take().finish_with(publish),
             Ending::Repeating(delay, publish) => self.take().repeat_with(delay, publish),
+            Ending::Postponing(delay, error) => self.take().postpone(delay, error),
             Ending::Requeue => self.take().requeue(),
         }
     }

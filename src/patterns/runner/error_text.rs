@@ -15,6 +15,8 @@ use crate::patterns::flights::SharedError;
 
 /// The most causes in one text. A chain of sources may be a cycle.
 const MAX_CAUSES: usize = 32;
+/// The longest text that a queue stores, in bytes.
+const MAX_LEN: usize = 64 << 10;
 
 /// Formats an error with its causes.
 ///
@@ -43,7 +45,7 @@ impl ErrorFormat {
         Self { added: Some(|error| Some(unsafe { error.cast_sized::<X>() }?)) }
     }
 
-    /// Returns the text of `error`, followed by each cause that it does not already contain.
+    /// Returns the text of `error`, followed by each cause that it does not already contain. The text is cut at 64 KiB.
     pub fn describe<E: Display>(self, error: &E) -> String {
         let mut text = format!("{error:#}");
         let erased = Erased { value: error, id: typeid::of::<E>() };
@@ -55,6 +57,9 @@ impl ErrorFormat {
                 text = format!("{text}: {cause}");
             }
         }
+        // Only now, as a cause beyond the limit may choose the retry.
+        text.truncate(text.floor_char_boundary(MAX_LEN));
+        text.shrink_to(MAX_LEN);
         text
     }
 

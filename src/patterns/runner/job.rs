@@ -76,7 +76,7 @@ impl<T, K> Job<T, K> {
     /// ```
     #[doc(alias("periodic", "recurring", "reschedule"))]
     pub fn repeat_in(&self, delay: Duration) {
-        self.claim().choose(&mut |choices| choices.repeat_delay = Some(delay));
+        self.claim().choose_repeat(delay, self.attempt());
     }
 
     /// Renews the lease for another term, and returns the fencing token. A handler that runs longer than the term

@@ -59,7 +59,7 @@
 // | `request`       | a request for a job, which the backstop can withdraw        | a worker                           |
 // | `interrupts`    | ends the waits of a dismissed worker                        | a worker                           |
 // | `tally`         | turns a handler's result into an outcome                    | a worker                           |
-// | `backoff`       | the default delay of a retry                                | a worker                           |
+// | `backoff`       | when a failed job runs next                                 | a worker, the handler              |
 // | `error_text`    | turns an error into text                                    | a worker                           |
 // | `retry`         | the errors that choose a retry                              | the handler, a worker              |
 // | `job`           | the handler's argument                                      | the handler                        |
@@ -108,6 +108,7 @@ mod tally;
 mod waits;
 mod worker;
 
+pub(crate) use backoff::DEFAULT_ATTEMPTS;
 pub use builder::{Runner, Task};
 pub use job::Job;
 pub use report::{Failure, Summary};

@@ -48,12 +48,12 @@ pub(super) fn decide<T, K>(
     let returned = (Ending::With(Outcome::Return), Tally::Returned);
     let fail = |error: String, retry| {
         let tally = Tally::Failed(error.clone());
-        let outcome = match retry {
-            Retry::AfterBackoff => Outcome::Retry { delay: backoff, error },
-            Retry::After(delay) => Outcome::Retry { delay, error },
-            Retry::Never => Outcome::Bury { error },
+        let ending = match retry {
+            Retry::AfterBackoff => Ending::With(Outcome::Retry { delay: backoff, error }),
+            Retry::After(delay) => Ending::Postponing(delay, error),
+            Retry::Never => Ending::With(Outcome::Bury { error }),
         };
-        (Ending::With(outcome), tally)
+        (ending, tally)
     };
     let decision = match handled {
         // The grace has ended, so no other outcome can be recorded.

@@ -7,9 +7,8 @@ use super::State;
 use crate::key::Key;
 use crate::monitor::attempts::JobEvent;
 use crate::patterns::claims::entry::Stage;
+use crate::patterns::runner::DEFAULT_ATTEMPTS;
 
-/// With the runner's default backoff, they last for about seven hours.
-const ATTEMPTS: u32 = 20;
 /// With the runner's default backoff, the last of them starts after 31 to 47 s.
 const BATCH_ATTEMPTS: u32 = 6;
 /// How many dead letters stay, unless the capacity or a batch that gives up is larger.
@@ -19,7 +18,7 @@ const BURIALS_PER_CHANGE: usize = 256;
 
 impl<K: Key, T> State<K, T> {
     pub(super) fn max_attempts(&self) -> u32 {
-        self.max_attempts.unwrap_or(ATTEMPTS)
+        self.max_attempts.unwrap_or(DEFAULT_ATTEMPTS)
     }
 
     pub(crate) fn set_max_attempts(&mut self, attempts: u32) {
