@@ -12,7 +12,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let (report, polls) = mpsc::channel();
     let runner = feeds.runner("poller", Duration::from_secs(30));
     let running = runner.spawn_threads(move |job| {
-        job.repeat_in(PERIOD);
+        job.repeat_in(PERIOD); // First, so that an outage does not end the job.
         report.send(*job.item()) // Poll the feed here.
     })?;
     assert_eq!(polls.recv()?, "https://example.com/rss");
@@ -23,7 +23,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     assert!(polls.iter().any(|url| url == moved));
     assert_eq!(polls.recv()?, moved);
 
-    feeds.close(); // The next run is the last.
+    feeds.close(); // No further run starts.
     running.wait()?;
     println!("the feed was polled before and after its update");
     Ok(())

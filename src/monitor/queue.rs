@@ -19,13 +19,13 @@ pub struct QueueMetrics {
     pub delayed: u64,
     /// Jobs that are buried now.
     pub buried: u64,
-    /// How long the oldest ready job has been ready.
+    /// How long the oldest ready, dropped or postponed job has waited since it first became ready.
     pub oldest: Option<Duration>,
     /// How long the oldest job that is held back only by its ordering group has waited.
     pub oldest_blocked: Option<Duration>,
     /// The total number of finished jobs.
     pub finished: u64,
-    /// The total number of failed attempts after which a retry or a rerun was scheduled.
+    /// The total number of failed or postponed runs after which the job was scheduled again.
     pub retries: u64,
     /// The total number of times that a job was buried.
     pub dead_letters: u64,
@@ -68,7 +68,11 @@ impl QueueMetrics {
             depth("claimed", self.claimed),
             depth("delayed", self.delayed),
             depth("buried", self.buried),
-            age("leasehold.queue.oldest.age", self.oldest, "Age of the oldest ready job."),
+            age(
+                "leasehold.queue.oldest.age",
+                self.oldest,
+                "Age of the oldest ready or postponed job.",
+            ),
             age(
                 "leasehold.queue.oldest_blocked.age",
                 self.oldest_blocked,

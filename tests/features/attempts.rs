@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use leasehold::__log::{emit, never_block};
-use leasehold::claims::Claims;
+use leasehold::claims::{Claims, PushOptions};
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::filter::{LevelFilter, Targets, dynamic_filter_fn, filter_fn};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
@@ -84,6 +84,28 @@ fn an_unwanted_event_is_not_queued_and_a_new_filter_takes_effect() {
         assert_eq!(events, [3, 0]);
     }
     assert_eq!(logged(|| fail(5_000)), [4_096, 1], "the loss of wanted events is a warning");
+}
+
+#[test]
+fn a_postponement_is_logged_and_a_run_that_is_given_up_is_a_warning() {
+    own_process!();
+    install(LevelFilter::INFO);
+    let jobs = Claims::from(World::new().table);
+    jobs.push(1, ()).unwrap();
+    let job = jobs.worker("ann", TERM).next().wait().unwrap();
+    assert_eq!(logged(|| job.postpone(TERM, "no permit").unwrap()), [1, 0]);
+
+    jobs.remove(1).unwrap();
+    jobs.push_with(2, (), PushOptions::new().failed_attempts(19)).unwrap();
+    jobs.close();
+    let events = logged(|| {
+        let running = jobs.runner("ann", TERM).spawn_threads(|job| {
+            job.repeat_in(TERM);
+            Err("no luck")
+        });
+        assert_eq!(running.unwrap().wait().unwrap().failed, 1);
+    });
+    assert_eq!((events, jobs.stats().buried), ([1, 1], 0));
 }
 
 #[test]

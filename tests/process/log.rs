@@ -90,13 +90,34 @@ fn burials_and_discarded_dead_letters_are_printed() {
     }
     let jobs = Claims::<u64, u64>::from(World::new().table.clone());
     let worker = jobs.worker("ann", TERM);
-    for key in 0..=10_000 {
+    for key in 0..=10_001 {
         jobs.push(key, key).unwrap();
         if key == 0 {
             worker.next().wait().unwrap().retry_in(Duration::ZERO, "no luck").unwrap();
         }
         worker.next().wait().unwrap().bury("no\nuse").unwrap();
     }
+    flush();
+}
+
+#[test]
+#[cfg(not(any(leasehold_core_tests, leasehold_tiny)))]
+fn a_periodic_run_that_is_given_up_is_printed() {
+    use leasehold::claims::{Claims, PushOptions};
+
+    if !process::is_child() {
+        let expected =
+            r#"leasehold: job "7" gave up a run, and will repeat, after attempt 20: down"#;
+        return assert_eq!(stderr_of_child().trim_end(), expected);
+    }
+    let jobs = Claims::<u64, u64>::from(World::new().table.clone());
+    jobs.push_with(7, 7, PushOptions::new().failed_attempts(19)).unwrap();
+    jobs.close();
+    let running = jobs.runner("ann", TERM).spawn_threads(|job| {
+        job.repeat_in(TERM);
+        Err("down")
+    });
+    running.unwrap().wait().unwrap();
     flush();
 }
 

@@ -49,6 +49,10 @@ impl<K: Key, T: Send + Sync + 'static> BackendClaim for InProcess<K, T> {
         self.0.delay_if_lost(delay);
     }
 
+    fn repeat_if_failed(&mut self, delay: Option<Duration>) {
+        self.0.repeat_if_failed(delay);
+    }
+
     fn end(self, outcome: Outcome) -> Reply<Result<(), String>> {
         confirmed(match outcome {
             Outcome::Finish => self.0.finish(),
@@ -68,6 +72,10 @@ impl<K: Key, T: Send + Sync + 'static> BackendClaim for InProcess<K, T> {
         publish: Box<dyn FnOnce() + Send>,
     ) -> Reply<Result<(), String>> {
         confirmed(self.0.repeat_with(delay, publish))
+    }
+
+    fn postpone(self, delay: Duration, error: String) -> Reply<Result<(), String>> {
+        confirmed(self.0.postpone(delay, error))
     }
 
     fn requeue(self) -> Reply<Result<(), String>> {

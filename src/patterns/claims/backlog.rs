@@ -11,6 +11,7 @@ use core::cmp::Reverse;
 use core::iter;
 use std::collections::BTreeSet;
 
+use super::ages::Ages;
 use crate::collections::sort::sort_by_rank;
 use crate::collections::sorted_list::SortedList;
 
@@ -32,6 +33,8 @@ pub(super) struct Backlog {
     delayed: usize,
     /// The delayed entries that a batch does not wait for. The state adds them, and they leave with their turns.
     pub(super) long_retries: BTreeSet<usize>,
+    /// Of the delayed entries that keep their ages. These too are added by the state, and leave with their turns.
+    pub(super) ages: Ages,
 }
 
 /// The items of one priority. With two lists, both are nearly always appended to.
@@ -146,6 +149,7 @@ impl Backlog {
         self.level(priority).delayed.remove(turn);
         self.delayed -= 1;
         self.long_retries.remove(&turn.entry);
+        self.ages.remove(turn.place);
     }
 
     /// Removes the first ready item of the highest priority, and returns its entry.
@@ -154,8 +158,9 @@ impl Backlog {
         for level in &mut self.levels {
             if level.is_delayed_next(self.horizon) {
                 self.delayed -= 1;
-                let entry = level.delayed.pop_first()?.entry;
+                let Turn { entry, place, .. } = level.delayed.pop_first()?;
                 self.long_retries.remove(&entry);
+                self.ages.remove(place);
                 return Some(entry);
             }
             if let Some(turn) = level.immediate.pop_first() {
@@ -186,6 +191,7 @@ impl Backlog {
         }
         self.delayed = 0;
         self.long_retries.clear();
+        self.ages = Ages::default();
         // The sort is stable, so places break the ties.
         sort_by_rank(&mut delayed, |turn| turn.place);
         sort_by_rank(&mut delayed, |turn| turn.tick);

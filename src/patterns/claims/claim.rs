@@ -23,6 +23,7 @@ use crate::sync::std_arc::Arc;
 /// | calls [`finish`](Self::finish) | is removed | |
 /// | calls [`repeat_in`](Self::repeat_in) | runs again after the delay | |
 /// | calls [`retry_in`](Self::retry_in) | is ready after the delay | yes |
+/// | calls [`postpone`](Self::postpone) | is ready after the delay | only if that is zero, or `max_attempts` is set |
 /// | calls [`bury`](Self::bury) | becomes a dead letter | yes |
 /// | drops the claim | is ready at once; from the fourth drop in a row, after 10 ms doubling to 1 s | no |
 /// | panics | is ready at once | yes |
@@ -159,7 +160,7 @@ impl<K: Key, T> Claim<K, T> {
         hold.finish(token).map(|()| result)
     }
 
-    /// Finishes this run, and schedules another after `delay`, with the same item and all its attempts.
+    /// Finishes this run, and schedules another after `delay`, with the same item. Its count of attempts starts again.
     ///
     /// A [rerun](super::PushOptions::rerun) that was pushed during this run takes its place, so no update is lost. A
     /// [closed](super::Claims::close) queue keeps the next run only for [`drain`](super::Claims::drain).
@@ -183,6 +184,20 @@ impl<K: Key, T> Claim<K, T> {
         self.end(Outcome::Failed(ErrorFormat::default().describe(&error).into(), delay))
     }
 
+    /// Delivers the item again after `delay` without using an attempt, as for a rate limit. The next worker sees `reason`
+    /// as the [last error](Self::last_error).
+    ///
+    /// The item keeps its [age](super::Stats::oldest), and its group and a batch wait for it. If `delay` is zero or
+    /// [`max_attempts`](super::Claims::max_attempts) is set, this does what [`retry_in`](Self::retry_in) does.
+    ///
+    /// # Errors
+    ///
+    /// [`Lost`] if the claim had already ended. The item goes, or has gone, to another worker.
+    #[doc(alias("snooze", "defer"))]
+    pub fn postpone(self, delay: Duration, reason: impl fmt::Display) -> Result<(), Lost> {
+        self.end(Outcome::Postponed(ErrorFormat::default().describe(&reason).into(), delay))
+    }
+
     /// Buries (dead-letters) the item, so that it is not retried. It stays in the queue, where you can
     /// [list](super::Claims::buried), [requeue](super::Claims::unbury) or [remove](super::Claims::remove) it.
     ///
@@ -204,6 +219,11 @@ impl<K: Key, T> Claim<K, T> {
     /// Sets the retry delay that applies if the lease is lost.
     pub(super) fn delay_if_lost(&self, delay: Duration) {
         self.hold.worker.shared.change(|state| state.delay_if_lost(self.hold.id, delay));
+    }
+
+    /// Marks the item as periodic. With a `delay`, it repeats after that if this attempt fails.
+    pub(super) fn repeat_if_failed(&self, delay: Option<Duration>) {
+        self.hold.worker.shared.change(|state| state.repeat_if_failed(self.hold.id, delay));
     }
 
     /// Does what [`finish_with`](Self::finish_with) does, and repeats the item.

@@ -35,18 +35,18 @@ impl<K: Key, T> Deferred<K, T> {
         self.is_empty = false;
     }
 
-    /// Describes an entry whose last failed attempt is recorded.
+    /// Describes an entry whose last failed attempt or postponement is recorded.
     pub(super) fn log_later(&mut self, event: JobEvent, entry: &Entry<K, T>) {
         // Only `tracing` wants a mere failure, and a model checker cannot follow the log's thread.
-        let is_unwanted = event == JobEvent::Failed && !cfg!(feature = "tracing");
+        let is_unwanted = event.is_minor() && !cfg!(feature = "tracing");
         if is_unwanted || cfg!(any(leasehold_loom, leasehold_shuttle)) {
             return;
         }
         self.events.push(Unlogged {
             event,
             key: text_of(&entry.item.key),
-            attempt: entry.attempts(),
-            error: entry.failures.as_ref().and_then(|failures| failures.last_error.clone()),
+            attempt: entry.attempts().saturating_add(u32::from(event == JobEvent::Postponed)),
+            error: entry.last_error(),
             _until_logged: ExitDelay::begin(),
         });
         self.is_empty = false;

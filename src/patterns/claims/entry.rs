@@ -42,6 +42,10 @@ pub(super) struct Entry<K: Key, T> {
     pub(super) failures: Option<Arc<Failures>>,
     /// Claims that were dropped since the last failed attempt.
     pub(super) drops: u8,
+    /// It was repeated, and that run has neither failed nor been postponed.
+    pub(super) is_repeat: bool,
+    /// It was removed while it was claimed, and not pushed since. So it is not repeated.
+    pub(super) is_removed: bool,
     /// For the lease of the first claim, if that is granted here: a key cannot be cloned under the lock.
     pub(super) lease_key: Option<K>,
     pub(super) stage: Stage<K>,
@@ -49,7 +53,7 @@ pub(super) struct Entry<K: Key, T> {
     pub(super) place: u64,
     /// The tick of its [`Turn`] in the backlog, which a reserved item keeps too.
     pub(super) turn_at: u64,
-    /// When the item became ready, or will.
+    /// When the item became ready, or will. A claim that ends without using an attempt does not change this.
     pub(super) since: u64,
 }
 
@@ -59,6 +63,8 @@ impl<K: Key, T> Entry<K, T> {
             item,
             failures: None,
             drops: 0,
+            is_repeat: false,
+            is_removed: false,
             lease_key,
             stage: Stage::Ready,
             place: 0,
@@ -86,16 +92,24 @@ impl<K: Key, T> Entry<K, T> {
         self.item.attempts(self.failures.as_deref())
     }
 
-    pub(super) fn count_failure(&mut self, error: Arc<str>) {
-        let count = self.attempts().saturating_add(1);
-        self.failures = Some(Arc::new(Failures { count, last_error: Some(error) }));
-        self.drops = 0;
+    pub(super) fn last_error(&self) -> Option<Arc<str>> {
+        self.failures.as_ref()?.last_error.clone()
     }
 
-    /// Gives the item all its attempts, also those that had failed before its push.
-    pub(super) fn forget_failures(&mut self) {
-        self.failures = Some(Arc::new(Failures { count: 0, last_error: None }));
+    pub(super) fn count_failure(&mut self, error: Arc<str>) {
+        self.set_failures(self.attempts().saturating_add(1), Some(error));
+    }
+
+    /// Replaces the record of the failed attempts, also of those before the push.
+    pub(super) fn set_failures(&mut self, count: u32, last_error: Option<Arc<str>>) {
+        self.failures = Some(Arc::new(Failures { count, last_error }));
         self.drops = 0;
+        self.is_repeat = false;
+    }
+
+    /// Returns the tick at which the delay of an unclaimed item ends, or has ended.
+    pub(super) fn ready_at(&self) -> u64 {
+        if matches!(self.stage, Stage::Delayed) { self.turn_at } else { self.since }
     }
 
     /// Returns whether the item may be what makes workers fail, so that it must not share a batch.
@@ -120,7 +134,7 @@ pub(super) enum Stage<K: Key> {
     Blocked,
     Claimed(Claimed<K>),
     Buried,
-    /// It was repeated in a closed queue, so no worker gets it.
+    /// It is the repeat of an item in a closed queue, so no worker gets it.
     NextRun,
 }
 
@@ -166,5 +180,7 @@ pub(super) enum Outcome {
     /// The worker panicked or lost its lease.
     Crashed(Arc<str>),
     Failed(Arc<str>, Duration),
+    /// Like `Failed`, but it uses none of the default attempts.
+    Postponed(Arc<str>, Duration),
     Buried(Arc<str>),
 }

@@ -34,6 +34,11 @@ impl Groups {
         self.members.get(group.get()).map_or(0, |members| 1 + members.blocked)
     }
 
+    #[inline]
+    pub(super) fn head(&self, group: Group) -> Option<usize> {
+        Some(self.members.get(group.get())?.head)
+    }
+
     /// Returns the earliest tick at which a blocked item would have been ready.
     pub(super) fn blocked_since(&self) -> Option<u64> {
         self.by_age.first().map(|(since, _)| *since)

@@ -85,7 +85,7 @@ impl PushOptions {
     /// one run after this push sees this item or a newer one. An item that is already reserved for a worker can still run first.
     ///
     /// If the key is claimed, the replacement happens when the claim ends, whether it succeeds or fails: the key runs
-    /// once more, with the last item pushed. Otherwise it happens now. The new item has its own options and all its
+    /// once more, with the last item pushed. Otherwise it happens now. The new item has its own options and count of
     /// attempts. It keeps the place of a ready item if it has the same priority and no delay.
     ///
     /// With a [delay](Self::delay), it gives up that place, so a key that is rerun again and again may never run. For a
@@ -207,7 +207,8 @@ pub struct Stats {
     pub delayed: usize,
     /// Dead letters, which are not retried.
     pub buried: usize,
-    /// How long the oldest of the ready items has been ready. If this rises, there are too few workers.
+    /// How long the oldest of the ready items has been ready. An item that was dropped or postponed keeps its age, and
+    /// counts during its delay too. If this rises, workers are too few or keep putting a job off.
     pub oldest: Option<Duration>,
     /// How long the oldest item that only its [group](PushOptions::group) holds back has waited. If this rises, a group
     /// is stuck or falling behind.

@@ -25,13 +25,14 @@
 //! | run a handler for each item, with retries and shutdown | [`Claims::runner`] |
 //! | apply backpressure | [`Claims::max_capacity`], [`Claims::push_waiting`] |
 //! | claim one item, or several | [`Worker::next`], [`Worker::next_batch`] |
-//! | finish, repeat, retry or bury an item | [`Claim`] |
+//! | finish, repeat, retry, postpone or bury an item | [`Claim`] |
 //! | inspect and requeue dead letters | [`Claims::buried`], [`Claims::unbury`] |
 //! | shut down, with or without finishing the backlog | [`Claims::close`], [`Claims::drain`] |
 //!
 //! The [manual](crate::docs::claims) covers retries, ordering, metrics and shutdown.
 
 // Functions that are not generic but change a B-tree are `#[inline]`, so that only programs with a queue compile them.
+mod ages;
 mod backend;
 mod backlog;
 mod claim;

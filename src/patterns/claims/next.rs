@@ -143,8 +143,8 @@ impl<K: Key, T> Next<K, T> {
     /// count, and the queue stays open.
     ///
     /// A claimed item may come back, so the request waits for all claims, including this worker's own. It also waits
-    /// for retries, but buries the items that have failed six times once nothing else is left: see
-    /// [`max_attempts`](super::Claims::max_attempts).
+    /// for retries, but as a [batch](crate::docs::claims#failures-and-retries) it buries the items that have failed six
+    /// times or more, with their groups, once nothing else is left.
     ///
     /// # Example
     ///

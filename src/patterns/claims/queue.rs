@@ -32,7 +32,7 @@ use crate::timers::standalone;
 /// | claims that the rest of the program can see and [revoke](Leases::revoke_all) | `Claims::from(leases)`. An item whose key another holder has is delayed and tried again |
 /// | a manual clock in tests | `Claims::from(leases)`, with [leases on that clock](Leases::builder) |
 ///
-/// When the last clone is dropped, the queue is [closed](Self::close).
+/// When the last clone is dropped, the queue is [closed](Self::close), but its periodic jobs keep repeating.
 ///
 /// # Example
 ///
@@ -122,8 +122,8 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// Sets how many attempts may fail before an item is [buried](Self::buried) (default: 20, which a runner's
     /// backoff spreads over about seven hours). Every item is tried at least once, so both 0 and 1 mean no retries.
     ///
-    /// Unless you set this, a batch does not wait that long. A [closed](Self::close) queue, or a request
-    /// [`until_empty`](super::Next::until_empty), buries the items that have failed six times once nothing else is left.
+    /// A limit that you set is strict, even if it is 20: a postponement counts, a periodic job can be buried, and a batch
+    /// waits for every attempt. See [failures and retries](crate::docs::claims#failures-and-retries).
     ///
     /// # Example
     ///
@@ -263,9 +263,9 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// Returns the dead letters, in the order in which they were buried. These are items that a worker
     /// [buried](super::Claim::bury) or that used all their [attempts](Self::max_attempts). Their keys stay reserved.
     ///
-    /// The queue keeps the newest 10,000, or as many as its [capacity](Self::max_capacity) if that is set and larger. It
-    /// discards older ones, and logs and [counts](QueueMetrics::discarded) each. A [batch](Self::max_attempts) that gives
-    /// up on more items than that raises the limit, so it loses none of them.
+    /// The queue keeps 10,000 more than the largest backlog that it had at a burial, or as many as its
+    /// [capacity](Self::max_capacity) if that is set and larger. It discards the oldest beyond that, and logs and
+    /// [counts](QueueMetrics::discarded) each.
     ///
     /// # Example
     ///
@@ -324,7 +324,10 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     }
 
     /// Removes an item that is ready, delayed or buried, and returns it. Returns `None` if there is none, or if it is
-    /// claimed. A claimed key also keeps its pending [rerun](super::PushOptions::rerun).
+    /// claimed.
+    ///
+    /// A claimed item keeps its retries and its pending [rerun](super::PushOptions::rerun), but neither is repeated. A later
+    /// push of the key undoes that, even one that fails with [`Exists`](PushError::Exists).
     ///
     /// # Example
     ///
@@ -371,13 +374,13 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     }
 
     /// Closes the queue to new items. Workers continue until every item is finished or buried, and then their requests
-    /// fail with [`NextError::Closed`](super::NextError::Closed). They also wait for delayed items, and for
-    /// retries as [`max_attempts`](Self::max_attempts) says. The next run of an item that is repeated
-    /// from now on does not start, but [`drain`](Self::drain) returns it.
+    /// fail with [`NextError::Closed`](super::NextError::Closed). They wait for delayed items, and for retries as a
+    /// [batch](crate::docs::claims#failures-and-retries) does. The next run of a periodic item does not start, but
+    /// [`drain`](Self::drain) returns it.
     ///
     /// To finish a backlog in a way that also works on PostgreSQL, use [`until_empty`](super::Next::until_empty).
     pub fn close(&self) {
-        self.shared().change(State::close);
+        self.shared().change_now(State::close);
     }
 
     /// Shuts the queue down: it neither accepts nor delivers items, but current claims can finish. The reply completes
@@ -421,7 +424,7 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
             let rest = rest.await;
             let now = shared.leases.now();
             let with_delay = |entry: Entry<K, T>| Unfinished {
-                delay: shared.leases.rate().duration_ceil(entry.since.saturating_sub(now)),
+                delay: shared.leases.rate().duration_ceil(entry.ready_at().saturating_sub(now)),
                 ..unfinished(&entry.item, entry.failures, entry.place)
             };
             rest.into_iter().map(with_delay).collect()

@@ -45,12 +45,12 @@ pub(super) struct Shared<K: Key, T> {
     own: Weak<Self>,
 }
 
-/// Closes the queue when no handle is left that could push an item.
+/// Ends the pushes when no handle is left that could push an item.
 pub(super) struct Owner<K: Key, T>(pub(super) Arc<Shared<K, T>>);
 
 impl<K: Key, T> Drop for Owner<K, T> {
     fn drop(&mut self) {
-        self.0.change(State::close);
+        self.0.change(State::end_pushes);
     }
 }
 

@@ -21,7 +21,8 @@
 //! Times are in ticks of the leases' clock.
 //!
 //! An item passes through [`admission`], [`queueing`], [`delivery`] and [`ending`]. If its worker is lost, [`expiry`] ends
-//! the claim. [`burial`] has the limits on attempts and dead letters. This file has what concerns the whole queue.
+//! the claim. [`burial`] has the limits on attempts and dead letters, and [`repeats`] the periodic items. This file has what
+//! concerns the whole queue.
 
 mod admission;
 mod burial;
@@ -29,6 +30,7 @@ mod delivery;
 mod ending;
 mod expiry;
 mod queueing;
+mod repeats;
 
 use core::mem;
 use core::task::Waker;
@@ -45,6 +47,7 @@ use super::item::Stats;
 use super::line::{GroupLines, ProducerLine, WorkerLine};
 use crate::clock::TickRate;
 use crate::clock::token_base::{TokenBase, TokenCounter};
+use crate::collections::id_map::IdMap;
 use crate::collections::key_index::{Indexed, KeyIndex};
 use crate::key::Key;
 use crate::monitor::queue::QueueMetrics;
@@ -83,8 +86,10 @@ pub(super) struct State<K: Key, T> {
     buried: BTreeMap<u64, usize>,
     /// By entry: the item that replaces a claimed one when the claim ends, and when it is ready.
     reruns: BTreeMap<usize, (Arc<Item<K, T>>, u64)>,
-    /// By place: the entries that were repeated after the queue was closed. They wait for a drain.
+    /// By place: the repeats that a closed queue keeps for a drain.
     next_runs: BTreeMap<u64, usize>,
+    /// By the number of a claim: the delay after which its item repeats if the attempt fails.
+    repeats_if_failed: IdMap<Duration>,
     waiting: WorkerLine,
     pub(super) producers: ProducerLine,
     group_producers: GroupLines,
@@ -112,7 +117,12 @@ pub(super) struct State<K: Key, T> {
     /// `None` unless the user has set it.
     max_attempts: Option<u32>,
     max_buried: usize,
+    /// No item is accepted any more: the queue was closed or drained, or has no handle left.
     is_closed: bool,
+    /// The queue was closed or drained. One that has only lost its handles still repeats items, as nobody could drain it.
+    ends_repeats: bool,
+    /// A worker has asked for a repeat.
+    has_repeats: bool,
     /// No item is delivered any more: the queue was drained, or its leases are closed.
     is_stopped: bool,
 }
@@ -147,6 +157,7 @@ impl<K: Key, T> State<K, T> {
             buried: BTreeMap::new(),
             reruns: BTreeMap::new(),
             next_runs: BTreeMap::new(),
+            repeats_if_failed: IdMap::default(),
             waiting: WorkerLine::default(),
             producers: ProducerLine::new(),
             group_producers: GroupLines::new(),
@@ -166,6 +177,8 @@ impl<K: Key, T> State<K, T> {
             max_attempts: None,
             max_buried: burial::DEAD_LETTERS,
             is_closed: false,
+            ends_repeats: false,
+            has_repeats: false,
             is_stopped: false,
         }
     }
@@ -227,7 +240,7 @@ impl<K: Key, T> State<K, T> {
         }
         // The workers of a batch that is stuck ask again, and so end it.
         let is_stuck = self.is_batch_stuck(true);
-        if self.is_over() || is_stuck && self.is_closed {
+        if self.is_over() || is_stuck && self.is_batch() {
             while let Some((_, _, signal)) = self.waiting.pop() {
                 self.wakes.extend(signal.into_waker());
             }
@@ -299,6 +312,11 @@ impl<K: Key, T> State<K, T> {
     }
 
     pub(super) fn close(&mut self) {
+        self.end_pushes();
+        self.end_repeats();
+    }
+
+    pub(super) fn end_pushes(&mut self) {
         self.is_closed = true;
         self.dismiss_producers();
     }
@@ -310,6 +328,7 @@ impl<K: Key, T> State<K, T> {
 
     pub(super) fn drain(&mut self) {
         self.is_closed = true;
+        self.ends_repeats = true;
         self.stop_delivery();
     }
 
@@ -351,7 +370,8 @@ impl<K: Key, T> State<K, T> {
 
     pub(super) fn stats(&self) -> Stats {
         let (ready, delayed) = self.backlog.counts();
-        let oldest = self.backlog.firsts().map(|id| self.entries[id].since).min();
+        let firsts = self.backlog.firsts().map(|id| self.entries[id].since);
+        let oldest = firsts.chain(self.backlog.ages.earliest()).min();
         let blocked_for = self.groups.blocked_since().and_then(|since| self.now.checked_sub(since));
         Stats {
             ready,

@@ -81,8 +81,9 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
     /// Stops the runner once no job is ready, delayed or claimed by any worker. By default the runner waits for more jobs
     /// until the queue is closed.
     ///
-    /// It waits for retries, but only for a job's first six attempts, unless `max_attempts` is set. If nothing but such jobs
-    /// is left, the in-process queue buries them, and PostgreSQL keeps them for a later runner.
+    /// Unless `max_attempts` is set, it gives up once all jobs that are left have failed six times or more, and wait for a
+    /// retry. In a large batch, they may get all 20 attempts before that. The in-process queue buries them with the rest of
+    /// their groups, and PostgreSQL keeps them for a later runner.
     pub fn until_empty(mut self) -> Self {
         self.settings.until_empty = true;
         self

@@ -56,11 +56,15 @@ impl<T, K> Job<T, K> {
         self.0.last_error.as_deref()
     }
 
-    /// Makes the job run again, `delay` after the handler has returned `Ok`. That run has the same item and all its attempts.
-    /// This one counts as finished. Any other outcome, or [`give_back`](Self::give_back), discards the request.
+    /// Makes the job run again, `delay` after the handler has returned `Ok`. That run has the same item, and its count of
+    /// attempts starts again. This one counts as finished.
+    ///
+    /// Call this first, so that an outage does not end the job. A run that then fails, panics or hangs is retried as usual, but
+    /// the job repeats instead if `delay` is shorter than the backoff, or after the twentieth failure. That repeat waits
+    /// for at least a second, or the backoff if that is shorter. If `max_attempts` is set, the job is retried and buried as any other.
     ///
     /// A [rerun](crate::claims::PushOptions::rerun) that was pushed during this run takes the place of the repeat, so no update
-    /// is lost. A closed in-process queue repeats no job. See [periodic jobs](crate::docs::claims#periodic-jobs).
+    /// is lost. See [periodic jobs](crate::docs::claims#periodic-jobs).
     ///
     /// # Example
     ///
@@ -69,8 +73,8 @@ impl<T, K> Job<T, K> {
     /// use std::time::Duration;
     ///
     /// fn poll(job: Job<String>) -> std::io::Result<()> {
-    ///     println!("{} bytes", std::fs::metadata(job.item())?.len());
     ///     job.repeat_in(Duration::from_secs(60));
+    ///     println!("{} bytes", std::fs::metadata(job.item())?.len());
     ///     Ok(())
     /// }
     /// ```

@@ -32,15 +32,15 @@
 //! | returns `Ok` | is finished | |
 //! | returns `Ok` after [`Job::repeat_in`] | runs again after that delay | |
 //! | returns `Err`, or panics | is retried after a [backoff](Runner::backoff) | yes |
-//! | returns a [`RetryIn`] error | is retried after its delay | yes |
+//! | returns a [`RetryIn`] error | runs again after its delay | only if that is zero, or `max_attempts` is set |
 //! | hangs: neither returns nor [renews](Job::renew) within the term | is retried after a backoff | yes |
 //! | returns a [`Permanent`] error | is buried (dead-lettered) | yes |
 //! | [gives the job back](Job::give_back) | goes back to the queue | no |
 //! | returns `Err`, or runs out of grace, after its lease was revoked | goes back to the queue | no |
 //! | is still running at the [shutdown](Running::shutdown) deadline | goes back to the queue | no |
 //!
-//! A job that has used all its attempts is buried. Delivery is at least once, so make the handler idempotent, fence
-//! its writes with [`Job::token`], or publish its result with [`Job::on_finish`].
+//! A job that has used all its attempts is buried, unless it [repeats](Job::repeat_in). Delivery is at least once, so make the
+//! handler idempotent, fence its writes with [`Job::token`], or publish its result with [`Job::on_finish`].
 
 // To follow a job, read `shared` and then `worker`. The workers and the supervisor are all tasks, or all threads.
 //

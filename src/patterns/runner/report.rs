@@ -10,7 +10,7 @@ use crate::threads::log::escaped;
 pub struct Summary {
     /// Jobs that were finished.
     pub finished: u64,
-    /// Attempts that failed, whether the job was then retried or buried.
+    /// Runs that failed, whether the job was then retried, postponed, repeated or buried.
     pub failed: u64,
     /// Jobs that went back to the queue without counting an attempt: given back, revoked, or interrupted at the
     /// shutdown deadline.

@@ -77,8 +77,8 @@ impl Error for Permanent {
 /// Like a [`Permanent`], it counts only if the handler returns it, alone or inside an error that displays it. It has no
 /// effect once it is converted to a `String`.
 ///
-/// The attempt counts, so the job is buried if it was the last. A permanent error, [`give_back`](super::Job::give_back),
-/// a revocation and a pending rerun each override the delay.
+/// It [postpones](crate::claims::Claim::postpone) the job, which uses no attempt unless the delay is zero or `max_attempts` is
+/// set. A permanent error, [`give_back`](super::Job::give_back), a revocation and a pending rerun each override the delay.
 ///
 /// # Example
 ///
@@ -106,7 +106,7 @@ impl RetryIn {
     /// Wraps an error or a message, and keeps its text and its source.
     ///
     /// Any delay is valid. With zero, the job goes behind the ready ones. With [`Duration::MAX`], it stays delayed until
-    /// you remove or rerun it. The rest of its ordering group waits for it, and so can
+    /// you remove or rerun it. The rest of its ordering group waits for it, and so do
     /// [`until_empty`](super::Runner::until_empty) and the workers of a closed in-process queue. So cap a delay that comes
     /// from a server that you do not trust.
     ///

@@ -34,7 +34,8 @@ fn only_the_newest_dead_letters_stay() {
     if has_run_in_a_child() {
         return;
     }
-    for (capacity, kept) in [(None, 10_000), (Some(10), 10_000), (Some(10_002), 10_002)] {
+    // The backlog is one item.
+    for (capacity, kept) in [(None, 10_001), (Some(10), 10_001), (Some(10_002), 10_002)] {
         let queue = Queue::new();
         _ = capacity.map(|items| queue.jobs.clone().max_capacity(items));
         let worker = queue.worker("ann");
@@ -74,6 +75,47 @@ fn a_batch_that_ends_during_an_outage_discards_none_of_its_jobs() {
         }
         let metrics = queue.jobs.metrics();
         assert_eq!((metrics.buried, metrics.discarded), (JOBS, 0));
+    }
+}
+
+#[test]
+fn an_outage_discards_neither_the_backlog_nor_earlier_dead_letters() {
+    if has_run_in_a_child() {
+        return;
+    }
+    for backlogs in [&[12_000][..], &[6_000, 6_000]] {
+        let queue = Queue::new();
+        let worker = queue.worker("ann");
+        let mut keys = 0..;
+        for &backlog in backlogs {
+            for key in keys.by_ref().take(backlog) {
+                queue.jobs.push_with(key, key, PushOptions::new().failed_attempts(19)).unwrap();
+            }
+            (0..backlog).for_each(|_| claim(&worker).retry_in(TERM, "down").unwrap());
+        }
+        let metrics = queue.jobs.metrics();
+        assert_eq!((metrics.buried, metrics.discarded), (12_000, 0));
+    }
+}
+
+#[test]
+fn a_batch_buries_large_groups_in_order() {
+    const JOBS: u64 = 3_000;
+    if has_run_in_a_child() {
+        return;
+    }
+    let queue = Queue::new();
+    let worker = queue.worker("ann");
+    for key in 0..JOBS {
+        let options = PushOptions::new().group(key % 3).failed_attempts(5);
+        queue.jobs.push_with(key, key, options).unwrap();
+    }
+    (0..3).for_each(|_| claim(&worker).retry_in(TERM, "down").unwrap());
+    assert_eq!(worker.next().until_empty().wait().unwrap_err(), NextError::Empty);
+    let buried = queue.jobs.buried();
+    for group in 0..3 {
+        let keys = buried.iter().map(|it| it.key).filter(|key| key % 3 == group);
+        assert!(keys.eq((group..JOBS).step_by(3)));
     }
 }
 

@@ -6,6 +6,7 @@ mod hostile;
 mod invariants;
 mod isolation;
 mod model;
+mod postponing;
 mod producers;
 mod queue;
 mod reports;

@@ -38,6 +38,10 @@ impl Stage {
 pub(crate) struct Item {
     pub(crate) value: u64,
     drops: u32,
+    /// It was repeated, and that run has not failed since.
+    is_repeat: bool,
+    /// It was removed during a claim.
+    pub(crate) is_removed: bool,
     pub(crate) priority: u8,
     pub(crate) term: Option<u64>,
     pub(crate) attempts: u32,
@@ -75,7 +79,7 @@ pub(crate) struct Model {
     pub(crate) step: u64,
     pub(crate) items: VecMap<u64, Item>,
     reruns: VecMap<u64, Item>,
-    /// The items that were repeated in a closed queue.
+    /// The items whose next runs a closed queue keeps for a drain.
     pub(crate) next_runs: Vec<(u64, Item)>,
     pub(crate) capacity: usize,
     pub(crate) max_attempts: Option<u32>,
@@ -102,7 +106,23 @@ impl Model {
         rerun: bool,
     ) -> Result<(), PushError<u64>> {
         let (value, stage) = (self.step, self.after(delay));
-        let mut item = Item { value, drops: 0, priority, term, attempts, last_error: None, stage };
+        let mut item = Item {
+            value,
+            drops: 0,
+            is_repeat: false,
+            is_removed: false,
+            priority,
+            term,
+            attempts,
+            last_error: None,
+            stage,
+        };
+        if let Some(old) = self.items.get_mut(&key).filter(|_| !self.is_closed) {
+            old.is_removed = false;
+            if let Some(rerun) = self.reruns.get_mut(&key) {
+                rerun.is_removed = false;
+            }
+        }
         match self.items.get(&key).map(|old| (&old.stage, old.priority)) {
             _ if self.is_closed => return Err(PushError::Closed(value)),
             Some((Stage::Buried, _)) if !rerun => return Err(PushError::Buried(value)),
@@ -121,6 +141,34 @@ impl Model {
         }
         self.items.insert(key, item);
         Ok(())
+    }
+
+    /// Returns whether an item was removed.
+    pub(crate) fn remove(&mut self, key: u64) -> bool {
+        if let Some(at) = self.next_runs.iter().position(|(other, _)| *other == key) {
+            self.next_runs.remove(at);
+            return true;
+        }
+        let Some(item) = self.items.get_mut(&key) else { return false };
+        if !matches!(item.stage, Stage::Claimed(_)) {
+            return self.items.remove(&key).is_some();
+        }
+        item.is_removed = true;
+        if let Some(rerun) = self.reruns.get_mut(&key) {
+            rerun.is_removed = true;
+        }
+        false
+    }
+
+    pub(crate) fn close(&mut self) {
+        if std::mem::replace(&mut self.is_closed, true) {
+            return;
+        }
+        let waits = |item: &Item| item.is_repeat && !matches!(item.stage, Stage::Claimed(_));
+        let repeats = self.items.iter().filter(|(_, item)| waits(item));
+        for key in Vec::from_iter(repeats.map(|(key, _)| *key)) {
+            self.next_runs.push((key, self.items.remove(&key).unwrap()));
+        }
     }
 
     fn len(&self) -> usize {
@@ -241,15 +289,30 @@ impl Model {
 
     pub(crate) fn repeat(&mut self, claim: usize, delay: u64) -> bool {
         let key = self.claims[claim].key;
-        if !self.is_current(claim) || self.reruns.get(&key).is_some() {
+        if !self.is_current(claim) || self.reruns.get(&key).is_some() || self.items[&key].is_removed
+        {
             return self.finish(claim);
         }
         let stage = self.after(delay);
         let item = self.items.get_mut(&key).unwrap();
         (item.stage, item.attempts, item.drops, item.last_error) = (stage, 0, 0, None);
+        item.is_repeat = true;
         if self.is_closed {
             self.next_runs.push((key, self.items.remove(&key).unwrap()));
         }
+        self.claims[claim].ended = Some(Cause::Released);
+        true
+    }
+
+    pub(crate) fn postpone(&mut self, claim: usize, reason: &str, delay: u64) -> bool {
+        if !self.is_current(claim) || delay == 0 || self.max_attempts.is_some() {
+            return self.fail(claim, reason, Some(delay));
+        }
+        let stage = self.after(delay);
+        let item = self.items.get_mut(&self.claims[claim].key).unwrap();
+        (item.stage, item.drops, item.is_repeat) = (stage, 0, false);
+        item.last_error = Some(reason.into());
+        self.start_rerun(claim);
         self.claims[claim].ended = Some(Cause::Released);
         true
     }
@@ -278,6 +341,7 @@ impl Model {
             again => again.unwrap_or(Stage::Buried),
         };
         item.drops = 0;
+        item.is_repeat = false;
         self.start_rerun(claim);
     }
 

@@ -168,7 +168,7 @@ impl Simulation {
 
     fn work(&mut self) {
         let Some((number, mut claim)) = self.any_claim() else { return };
-        match self.random.usize(..13) {
+        match self.random.usize(..14) {
             0..3 => {
                 assert_eq!(claim.renew().is_ok(), self.model.renew(number));
                 self.claims[number] = Some(claim);
@@ -198,6 +198,11 @@ impl Simulation {
             11 => {
                 let delay = self.time(2) * self.time(TERM);
                 assert_eq!(claim.repeat_in(ticks(delay)).is_ok(), self.model.repeat(number, delay));
+            }
+            12 => {
+                let delay = self.time(2) * self.time(TERM);
+                let postponed = claim.postpone(ticks(delay), "not now");
+                assert_eq!(postponed.is_ok(), self.model.postpone(number, "not now", delay));
             }
             _ => {
                 let work = || {
@@ -235,23 +240,13 @@ impl Simulation {
                 if buried {
                     let item = self.model.items.get_mut(&key).unwrap();
                     (item.stage, item.attempts) = (Stage::Ready(self.model.step), 0);
+                    item.is_removed = false;
                 }
             }
-            12..14 => {
-                let is_claimed = |item: &Item| matches!(item.stage, Stage::Claimed(_));
-                let free = self.model.items.get(&key).is_some_and(|item| !is_claimed(item));
-                let next_run = self.model.next_runs.iter().position(|(it, _)| *it == key);
-                assert_eq!(self.jobs.remove(key).is_some(), free || next_run.is_some());
-                if let Some(at) = next_run {
-                    self.model.next_runs.remove(at);
-                }
-                if free {
-                    self.model.items.remove(&key);
-                }
-            }
+            12..14 => assert_eq!(self.jobs.remove(key).is_some(), self.model.remove(key)),
             14 => {
                 self.jobs.close();
-                self.model.is_closed = true;
+                self.model.close();
             }
             _ if self.left.is_none() => {
                 let left: Reply<_> = self.jobs.drain();

@@ -6,6 +6,7 @@ mod faults;
 mod first_term;
 mod growth;
 mod handlers;
+mod mixed;
 mod outages;
 mod repeats;
 mod retry_in;

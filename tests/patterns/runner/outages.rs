@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use leasehold::claims::PushOptions;
-use leasehold::runner::Runner;
+use leasehold::runner::{Permanent, Runner};
 
 use super::{Job, Service, Work, fail};
 use crate::patterns::claims::Queue;
@@ -27,6 +27,27 @@ const BATCHES: [fn(Queue, Handler) -> Service; 2] = [
 
 fn fail_if(fails: bool, job: Job) -> Work {
     if fails { fail(job) } else { Box::pin(ready(Ok(()))) }
+}
+
+/// Returns a queue in which the jobs 0 to 4 are a group.
+fn with_group() -> Queue {
+    let queue = Queue::new();
+    for key in 0..5 {
+        queue.jobs.push_with(key, key, PushOptions::new().group("all")).unwrap();
+    }
+    queue
+}
+
+/// Checks that the runner has stopped, and that the whole group is buried because of its first job.
+fn assert_group_is_buried(mut service: Service) {
+    assert!(service.has_stopped());
+    let buried = service.queue.jobs.buried();
+    assert_eq!(Vec::from_iter(buried.iter().map(|it| it.key)), [0, 1, 2, 3, 4]);
+    assert_eq!(buried[0].last_error.as_deref(), Some("failed"));
+    for dead in &buried[1..] {
+        let why = "a batch gave up on an earlier item of its group: failed";
+        assert_eq!((dead.attempts, dead.last_error.as_deref()), (0, Some(why)));
+    }
 }
 
 #[test]
@@ -53,12 +74,7 @@ fn a_batch_survives_an_outage_of_half_a_minute() {
 #[test]
 fn a_batch_ends_within_a_minute_although_a_job_always_fails() {
     for start in BATCHES {
-        // The job that fails holds up the others.
-        let queue = Queue::new();
-        for key in 1..=3 {
-            queue.jobs.push_with(key, key, PushOptions::new().group("all")).unwrap();
-        }
-        let mut batch = start(queue, Box::new(|job| fail_if(*job.key() == 1, job)));
+        let mut batch = start(Queue::with(3), Box::new(|job| fail_if(*job.key() == 1, job)));
         assert_eq!(batch.during(MINUTE), [2, 6, 1]);
         assert!(batch.has_stopped());
         let dead = &batch.queue.jobs.buried()[0];
@@ -89,4 +105,33 @@ fn closing_a_queue_ends_the_long_retries_of_its_service() {
     service.queue.jobs.close();
     assert_eq!(service.after(Duration::ZERO)[2], 1);
     assert!(service.has_stopped());
+}
+
+#[test]
+fn a_batch_gives_up_on_a_group_as_a_whole() {
+    for start in BATCHES {
+        let mut batch = start(with_group(), Box::new(|job| fail_if(*job.key() == 0, job)));
+        assert_eq!(batch.during(MINUTE), [0, 6, 5]);
+        assert_group_is_buried(batch);
+    }
+}
+
+#[test]
+fn a_service_that_closes_during_an_outage_keeps_the_order_of_a_group() {
+    let mut service = Service::start(with_group(), |it| it, |job| fail_if(*job.key() == 0, job));
+    service.during(HOUR);
+    service.queue.jobs.close();
+    service.after(Duration::ZERO);
+    assert_group_is_buried(service);
+}
+
+#[test]
+fn a_group_continues_after_a_permanent_error() {
+    for start in BATCHES {
+        let handler = |job: Job| -> Work {
+            let result = if *job.key() == 0 { Err(Permanent::new("bad").into()) } else { Ok(()) };
+            Box::pin(ready(result))
+        };
+        assert_eq!(start(with_group(), Box::new(handler)).after(Duration::ZERO), [4, 0, 1]);
+    }
 }

@@ -1,10 +1,14 @@
 //! A handler chooses the delay of its retry.
 
+use std::error::Error;
+use std::fmt;
 use std::future::ready;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use leasehold::claims::PushOptions;
-use leasehold::runner::{Permanent, RetryIn};
+use leasehold::runner::{Permanent, RetryIn, Runner};
 
 use super::{Boxed, Job, Service, Work, fail, hang};
 use crate::patterns::claims::Queue;
@@ -24,7 +28,30 @@ fn retry_in(delay: Duration) -> Work {
 }
 
 #[test]
-fn each_attempt_counts_and_comes_exactly_after_the_delay() {
+fn a_batch_that_obeys_a_rate_limit_finishes_every_job() {
+    const JOBS: u64 = 1_000;
+    const PER_SECOND: u64 = 10;
+    const SECOND: Duration = Duration::from_secs(1);
+    let quota = Arc::new(AtomicU64::new(0));
+    let server = quota.clone();
+    let mut batch = Service::start(Queue::with(JOBS), Runner::until_empty, move |_| {
+        match server.try_update(SeqCst, SeqCst, |left| left.checked_sub(1)) {
+            Ok(_) => Box::pin(ready(Ok(()))),
+            Err(_) => retry_in(SECOND),
+        }
+    });
+    // At first the server accepts nothing.
+    (0..6).for_each(|_| assert_eq!(batch.after(SECOND)[2], 0));
+    for seconds in 1..=JOBS / PER_SECOND {
+        quota.store(PER_SECOND, SeqCst);
+        let [finished, _, buried] = batch.after(SECOND);
+        assert_eq!((finished, buried), (seconds * PER_SECOND, 0));
+    }
+    assert!(batch.has_stopped());
+}
+
+#[test]
+fn with_a_limit_each_attempt_counts_and_comes_exactly_after_the_delay() {
     const JOBS: u64 = 200;
     for delay in [TICK, DAY] {
         let queue = Queue::with(JOBS);
@@ -44,15 +71,14 @@ fn each_attempt_counts_and_comes_exactly_after_the_delay() {
 #[test]
 fn a_delay_counts_only_for_its_attempt() {
     let mut service = Service::new(1, |job| {
-        if job.attempt() > 1 {
+        if job.last_error().is_some() {
             return fail(job);
         }
         retry_in(DAY)
     });
     assert_eq!(service.after(DAY - TICK), [0, 1, 0]);
     assert_eq!(service.after(TICK), [0, 2, 0]);
-    // The backoff has doubled meanwhile.
-    assert_eq!(service.after(FIRST_BACKOFF), [0, 2, 0]);
+    // The backoff has not doubled meanwhile.
     assert_eq!(service.after(FIRST_BACKOFF), [0, 3, 0]);
 }
 
@@ -79,7 +105,7 @@ fn only_the_error_that_the_handler_returns_counts() {
     ];
     for (name, rest, expected) in cases {
         let mut service = Service::new(1, move |job| {
-            if job.attempt() > 1 {
+            if job.last_error().is_some() {
                 return Box::pin(ready(Ok(())));
             }
             // Displaying an error, as a log does, changes nothing either.
@@ -118,4 +144,41 @@ fn a_thread_chooses_its_delay() {
     assert_eq!(queue.jobs.stats().ready, 0);
     queue.world.jump(TICK);
     assert_eq!(queue.jobs.stats().ready, 1);
+}
+
+#[test]
+fn an_error_is_cut_at_64_kib_and_its_cause_still_chooses_the_retry() {
+    let mut service = Service::new(2, |job| {
+        let text = "€".repeat(1 << 20);
+        match job.item() {
+            1 => Box::pin(ready(Err(with_source(text, Permanent::new("gone"))))),
+            _ => std::panic::resume_unwind(Box::new(text)),
+        }
+    });
+    assert_eq!(service.after(Duration::ZERO), [0, 1, 1]);
+    let jobs = &service.queue.jobs;
+    for job in [jobs.buried().remove(0), jobs.drain().wait().remove(0)] {
+        let stored = job.last_error.unwrap().len();
+        assert!((65_534..=65_536).contains(&stored), "{stored} bytes");
+    }
+}
+
+/// Returns an error with this text and this source.
+fn with_source(text: String, source: Permanent) -> Boxed {
+    #[derive(Debug)]
+    struct Outer(String, Permanent);
+
+    impl fmt::Display for Outer {
+        fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str(&self.0)
+        }
+    }
+
+    impl Error for Outer {
+        fn source(&self) -> Option<&(dyn Error + 'static)> {
+            Some(&self.1)
+        }
+    }
+
+    Box::new(Outer(text, source))
 }

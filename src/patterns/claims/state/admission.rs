@@ -24,6 +24,8 @@ impl<K: Key, T> State<K, T> {
             return Err(Rejected::Closed);
         }
         if let Some(id) = existing.filter(|_| !item.options.rerun) {
+            // The caller relies on the item that exists, so that must repeat again.
+            self.entries[id].is_removed = false;
             let is_buried = matches!(self.entries[id].stage, Stage::Buried);
             return Err(if is_buried { Rejected::Buried } else { Rejected::Exists });
         }
@@ -54,7 +56,8 @@ impl<K: Key, T> State<K, T> {
 
     /// Replaces the item of an entry, now or when its claim ends.
     fn rerun(&mut self, id: usize, item: Arc<Item<K, T>>, ready_at: u64) {
-        let entry = &self.entries[id];
+        let entry = &mut self.entries[id];
+        entry.is_removed = false;
         let has_same_priority = entry.item.options.priority == item.options.priority;
         let has_same_group = entry.item.options.group == item.options.group;
         let stays_ready = entry.turn_at <= self.backlog.horizon() && ready_at <= self.now;

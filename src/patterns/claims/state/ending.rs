@@ -1,7 +1,5 @@
 //! How a claim ends, and what becomes of its item.
 
-use core::time::Duration;
-
 use super::State;
 use crate::key::Key;
 use crate::leases::{Cause, Watch};
@@ -58,8 +56,16 @@ impl<K: Key, T> State<K, T> {
     /// Ends a claim as of the tick `at`, which is in the past if its lease expired unnoticed.
     pub(super) fn end_at(&mut self, id: ClaimId, outcome: Outcome, at: u64) -> Option<Stage<K>> {
         let Claimed { is_in_batch, delay_if_lost, .. } = *self.claimed(id)?;
+        let repeat_if_failed = self.take_repeat_if_failed(id);
         let id = id.entry;
         let stage = self.leave_stage(id);
+        let outcome = match outcome {
+            // Without a delay the item would spin forever, and a limit that the user has set covers every run.
+            Outcome::Postponed(error, delay) if delay.is_zero() || self.max_attempts.is_some() => {
+                Outcome::Failed(error, delay)
+            }
+            outcome => outcome,
+        };
         if let Some((item, ready_at)) = self.reruns.remove(&id) {
             match outcome {
                 Outcome::Finished | Outcome::Repeated(_) => self.totals.finished += 1,
@@ -69,6 +75,7 @@ impl<K: Key, T> State<K, T> {
                     self.deferred.log_later(JobEvent::Failed, &self.entries[id]);
                     self.totals.retries += 1;
                 }
+                Outcome::Postponed(reason, _) => self.note_postponement(id, reason),
                 Outcome::NotClaimed | Outcome::KeyHeld(_) | Outcome::Dropped => {}
             }
             // The newer item supersedes this one, whatever the outcome.
@@ -80,14 +87,26 @@ impl<K: Key, T> State<K, T> {
         let entry = &mut self.entries[id];
         match outcome {
             Outcome::Finished => unreachable!("a rerun stays until its claim ends"),
-            Outcome::Repeated(delay) => self.repeat(id, delay),
+            Outcome::Repeated(delay) => {
+                self.totals.finished += 1;
+                self.repeat(id, delay, None);
+            }
             Outcome::NotClaimed => {
                 self.backlog.add_ready(entry.item.options.priority, entry.turn(id));
             }
-            Outcome::KeyHeld(delay) => self.schedule(id, self.after(delay)),
+            Outcome::KeyHeld(delay) => self.put_off(id, delay),
             Outcome::Dropped => {
                 let backoff = entry.count_drop();
-                self.schedule(id, self.after(backoff));
+                self.put_off(id, backoff);
+            }
+            Outcome::Postponed(reason, delay) => {
+                self.note_postponement(id, reason);
+                self.put_off(id, delay);
+            }
+            Outcome::Failed(error, _) | Outcome::Crashed(error)
+                if let Some(delay) = repeat_if_failed =>
+            {
+                self.give_up_run(id, delay, error);
             }
             Outcome::Failed(error, delay) => {
                 self.fail(id, error, has_attempts.then_some(self.after(delay)));
@@ -103,33 +122,12 @@ impl<K: Key, T> State<K, T> {
         Some(stage)
     }
 
-    /// Schedules the next run of an item that has succeeded, behind the other items of its group.
-    fn repeat(&mut self, id: usize, delay: Duration) {
-        self.totals.finished += 1;
-        let at = self.after(delay);
+    /// Stores the reason of a postponement, and logs it.
+    fn note_postponement(&mut self, id: usize, reason: Arc<str>) {
         let entry = &mut self.entries[id];
-        entry.forget_failures();
-        // The workers of a closed queue would never stop if they waited for it.
-        if self.is_closed {
-            return self.keep_for_drain(id, at);
-        }
-        if let Some(group) = entry.item.options.group {
-            self.advance_group(group, id);
-        }
-        self.schedule(id, at);
-    }
-
-    /// Sets an item aside whose next run is due at the tick `at`.
-    fn keep_for_drain(&mut self, id: usize, at: u64) {
-        let place = self.number();
-        let entry = &mut self.entries[id];
-        entry.stage = Stage::NextRun;
-        entry.place = place;
-        entry.since = at;
-        self.next_runs.insert(place, id);
-        if let Some(group) = entry.item.options.group {
-            self.leave_group(group, id);
-        }
+        entry.set_failures(entry.attempts(), Some(reason));
+        self.deferred.log_later(JobEvent::Postponed, entry);
+        self.totals.retries += 1;
     }
 
     /// Counts a failed attempt. Buries the item unless there is a tick for its retry.

@@ -1,10 +1,11 @@
 //! How items that no worker has move between their stages, and leave the queue.
 
 use core::mem;
+use core::time::Duration;
 
 use super::State;
 use crate::key::Key;
-use crate::patterns::claims::entry::{ClaimId, Entry, Failures, Item, Stage};
+use crate::patterns::claims::entry::{ClaimId, Entry, Item, Stage};
 use crate::patterns::claims::groups::Group;
 use crate::sync::std_arc::Arc;
 
@@ -28,6 +29,20 @@ impl<K: Key, T> State<K, T> {
         }
     }
 
+    /// Like [`schedule`](Self::schedule), for an item whose claim has ended without using an attempt. It keeps its age, so
+    /// that the metrics show an item that no worker takes on.
+    pub(super) fn put_off(&mut self, id: usize, delay: Duration) {
+        // Even without a delay it goes among the delayed items, so that the delivery of others need not check for an age.
+        let turn_at = if delay.is_zero() { self.backlog.horizon() } else { self.after(delay) };
+        let place = self.number();
+        let entry = &mut self.entries[id];
+        entry.stage = Stage::Delayed;
+        entry.place = place;
+        entry.turn_at = turn_at;
+        self.backlog.add_delayed(entry.item.options.priority, entry.turn(id));
+        self.backlog.ages.insert(place, entry.since);
+    }
+
     /// Makes the items ready whose delays have ended.
     pub(super) fn end_delays(&mut self) {
         // A claim that expired earlier goes first. The caller of `next_due_claim` advances again after each one.
@@ -40,10 +55,9 @@ impl<K: Key, T> State<K, T> {
         let is_buried = matches!(self.entries[id].stage, Stage::Buried);
         if is_buried {
             self.leave_stage(id);
-            let failures = &mut self.entries[id].failures;
-            *failures = failures.take().map(|failures| {
-                Arc::new(Failures { count: 0, last_error: failures.last_error.clone() })
-            });
+            let entry = &mut self.entries[id];
+            entry.set_failures(0, entry.last_error());
+            entry.is_removed = false;
             self.schedule(id, self.now);
         }
         is_buried
@@ -53,6 +67,7 @@ impl<K: Key, T> State<K, T> {
         let entry = &mut self.entries[id];
         entry.failures = None;
         entry.drops = 0;
+        entry.is_repeat = false;
         let left = entry.item.options.group.filter(|old| Some(*old) != item.options.group);
         self.deferred.drop_later(mem::replace(&mut entry.item, item), None);
         left.into_iter().for_each(|group| self.leave_group(group, id));
@@ -115,9 +130,10 @@ impl<K: Key, T> State<K, T> {
         self.deferred.drop_later(item, lease_key);
     }
 
-    /// Removes an item that no worker has.
+    /// Removes an item that no worker has. A claimed one stays, but is not repeated.
     pub(crate) fn remove_unclaimed(&mut self, id: usize) -> Option<Entry<K, T>> {
         if let Stage::Claimed(_) = self.entries[id].stage {
+            self.entries[id].is_removed = true;
             return None;
         }
         self.leave_stage(id);
