@@ -49,6 +49,13 @@ fn the_page_on_actors_quotes_its_examples() {
 }
 
 #[test]
+fn the_page_on_jobs_quotes_its_example() {
+    let page = include_str!("../../docs/claims.md");
+    assert_none(misquoted(page, include_str!("../../examples/remote_workers.rs")));
+    assert!(!misquoted(page, include_str!("../../examples/jobs.rs")).is_empty());
+}
+
+#[test]
 fn the_readme_of_actors_quotes_the_wallets() {
     let readme = include_str!("../../actors/README.md");
     let section = readme.split("\n## ").find(|it| it.contains("push_in")).unwrap();
