@@ -67,17 +67,7 @@ impl<K: Key, T> State<K, T> {
             outcome => outcome,
         };
         if let Some((item, ready_at)) = self.reruns.remove(&id) {
-            match outcome {
-                Outcome::Finished | Outcome::Repeated(_) => self.totals.finished += 1,
-                // The key runs again, so even a last attempt leaves no dead letter.
-                Outcome::Failed(error, _) | Outcome::Crashed(error) | Outcome::Buried(error) => {
-                    self.entries[id].count_failure(error);
-                    self.deferred.log_later(JobEvent::Failed, &self.entries[id]);
-                    self.totals.retries += 1;
-                }
-                Outcome::Postponed(reason, _) => self.note_postponement(id, reason),
-                Outcome::NotClaimed | Outcome::KeyHeld(_) | Outcome::Dropped => {}
-            }
+            self.note_superseded(id, outcome);
             // The newer item supersedes this one, whatever the outcome.
             self.replace(id, item);
             self.schedule(id, ready_at.max(at));
@@ -120,6 +110,21 @@ impl<K: Key, T> State<K, T> {
             Outcome::Buried(error) => self.fail(id, error, None),
         }
         Some(stage)
+    }
+
+    /// Counts and logs the outcome of a claim whose item has a rerun.
+    fn note_superseded(&mut self, id: usize, outcome: Outcome) {
+        match outcome {
+            Outcome::Finished | Outcome::Repeated(_) => self.totals.finished += 1,
+            // The key runs again, so even a last attempt leaves no dead letter.
+            Outcome::Failed(error, _) | Outcome::Crashed(error) | Outcome::Buried(error) => {
+                self.entries[id].count_failure(error);
+                self.deferred.log_later(JobEvent::Failed, &self.entries[id]);
+                self.totals.retries += 1;
+            }
+            Outcome::Postponed(reason, _) => self.note_postponement(id, reason),
+            Outcome::NotClaimed | Outcome::KeyHeld(_) | Outcome::Dropped => {}
+        }
     }
 
     /// Stores the reason of a postponement, and logs it.
