@@ -114,11 +114,13 @@ impl Ledger {
     }
 }
 
+type Handled = Result<(), Boxed>;
+
 /// A call of the handler, which returns when the simulation says so.
 #[derive(Clone)]
 struct Run {
     job: Job,
-    result: Arc<Mutex<(Option<Result<(), Boxed>>, Waker)>>,
+    result: Arc<Mutex<(Option<Handled>, Waker)>>,
 }
 
 impl Run {
