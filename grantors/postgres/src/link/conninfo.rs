@@ -107,7 +107,10 @@ fn collect(pairs: Vec<(impl AsRef<str>, Vec<u8>)>) -> Result<Values, ParseError>
                 values.remove("requiressl");
                 ("sslmode", value)
             }
-            ("requiressl", b"0") => continue,
+            ("requiressl", b"0") => {
+                values.remove("requiressl");
+                ("sslmode", b"prefer".to_vec())
+            }
             ("keepalives_retries", _) => ("keepalives_count", value),
             _ if name.is_empty() || !name.chars().all(is_word) => {
                 return Err(ParseError::Malformed);

@@ -52,6 +52,8 @@ const WITH_TLS: &[Case] = &[
 const WITHOUT_TLS: &[Case] = &[
     ("", "", ".postgresql/postgresql.crt", b"CA", "psql f"),
     ("", "", ROOT, b"not a certificate", "psql f"),
+    ("sslmode=require requiressl=0", "", "", b"", "psql f"),
+    ("requiressl=1 requiressl=0", "PGSSLMODE=require", "", b"", "psql f"),
     // No way to require TLS ends in plaintext.
     ("sslmode=require", "", ROOT, b"CA", ""),
     ("sslmode=disable requiressl=1", "", "", b"", ""),

@@ -13,7 +13,7 @@ use crate::pooler::Pooler;
 use crate::support::{LONG, PASSWORD, Server, command, program, run, server, write};
 
 /// Creates all certificates. The CAs have their own keys, and the rest share `key`.
-pub(crate) const CERTIFICATES: &str = r"set -e; umask 077
+pub(crate) const CERTIFICATES: &str = r"set -ef; umask 077
 printf '[req]\ndistinguished_name=dn\n[dn]\n[ca]\ndefault_ca=own\n[own]\ndatabase=index\nserial=serial\n' >cnf
 printf 'crlnumber=serial\ndefault_md=sha256\nnew_certs_dir=.\npolicy=any\n[any]\ncommonName=supplied\n' >>cnf
 export OPENSSL_CONF=cnf; touch index; echo 10 >serial
@@ -23,6 +23,9 @@ request() { openssl req -new -key key -subj /CN=$1; }
 sign() { openssl x509 -req -CA ca -CAkey ca.key -CAcreateserial $@; }
 root ca ca.key ca; root other other.key other; root self key localhost
 echo subjectAltName=DNS:localhost,DNS:remote,IP:127.0.0.1 >names; request alias | sign -extfile names -out signed
+named() { echo subjectAltName=$3 >own; request $2 | sign -extfile own -out $1; }
+named only_ip localhost IP:192.0.2.1; named only_dns 127.0.0.1 DNS:alias; named ip_as_dns alias DNS:127.0.0.1
+named both 127.0.0.1 DNS:alias,IP:192.0.2.1; named wildcard '*.db.example' IP:192.0.2.1
 request localhost | sign -out bare; request certified | sign -out client
 openssl ecparam -name secp521r1 -genkey -noout -out p521.key
 openssl req -new -key p521.key -subj /CN=alias | sign -extfile names -out p521
@@ -53,6 +56,23 @@ const AS_PSQL: &[(&str, &[(&str, Outcome)])] = &[
     ]),
     ("expired", &[("sslmode=verify-ca sslrootcert=~/expired", Err("Expired"))]),
     ("bare", &[("sslmode=require", Ok(true))]),
+    // The common name counts unless an alternative name is of the host's kind.
+    ("only_ip", &[
+        ("sslmode=verify-full sslrootcert=~/ca", Ok(true)),
+        ("sslmode=verify-full sslrootcert=~/ca host=alias", Err("not valid for name")),
+    ]),
+    ("only_dns", &[("sslmode=verify-full sslrootcert=~/ca host=127.0.0.1", Ok(true))]),
+    ("both", &[("sslmode=verify-full sslrootcert=~/ca host=127.0.0.1", Err("not valid for name"))]),
+    ("ip_as_dns", &[
+        ("sslmode=verify-full sslrootcert=~/ca host=127.0.0.1", Ok(true)),
+        ("sslmode=verify-full sslrootcert=~/ca host=127.0.0.2", Err("not valid for name")),
+        ("sslmode=verify-full sslrootcert=~/other host=127.0.0.1", Err("UnknownIssuer")),
+    ]),
+    ("wildcard", &[
+        ("sslmode=verify-full sslrootcert=~/ca host=one.DB.example", Ok(true)),
+        ("sslmode=verify-full sslrootcert=~/ca host=db.example", Err("not valid for name")),
+        ("sslmode=verify-full sslrootcert=~/ca host=two.one.db.example", Err("not valid for name")),
+    ]),
     ("signed", &[
         ("gssencmode=disable client_encoding=utf8 keepalives_count=3", Ok(true)),
         ("sslmode=disable", Ok(false)),
@@ -140,6 +160,7 @@ const DEFAULTS_WITHOUT_TLS: &[(&str, Outcome)] = &[
     ("host=remote", DECLINED),
     ("host=remote sslrootcert=~/ca", DECLINED),
     ("host=remote sslmode=disable", Ok(false)),
+    ("host=remote requiressl=0", Ok(false)),
 ];
 
 /// Returns a connection string. It has `hostaddr`, so the host is only the name to verify.

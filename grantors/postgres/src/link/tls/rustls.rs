@@ -16,8 +16,10 @@ use rustls::{
 use tokio_postgres_rustls::MakeRustlsConnect;
 use x509_cert::der::oid::ObjectIdentifier;
 use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
-use x509_cert::der::oid::db::rfc5280::{ID_CE_NAME_CONSTRAINTS, ID_CE_SUBJECT_ALT_NAME};
+use x509_cert::der::oid::db::rfc5280::ID_CE_NAME_CONSTRAINTS;
 use x509_cert::der::{Decode, Encode};
+use x509_cert::ext::pkix::SubjectAltName;
+use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::{Certificate, TbsCertificate};
 
 use super::{read, read_pem};
@@ -93,23 +95,40 @@ impl Verifier {
         })
     }
 
-    /// Returns whether a certificate without alternative names has the host as its common name. libpq accepts that, and
-    /// PostgreSQL's manual creates such certificates.
-    fn has_common_name(
+    /// Returns whether a certificate names the host in a way that libpq accepts, and webpki does not:
+    ///
+    /// - as its common name, unless it has an alternative name of the host's kind. PostgreSQL's manual creates such certificates;
+    /// - as a DNS name, although the host is an IP address.
+    fn has_legacy_name(
         &self,
         cert: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        host: &str,
+        host: &ServerName<'_>,
     ) -> bool {
-        // Name constraints are enforced only on alternative names.
+        // Name constraints are enforced only on alternative names of the right kind.
         let mut issuers = self.own_roots.iter().chain(intermediates);
-        !self.own_roots.is_empty()
-            && issuers.all(|issuer| lacks(issuer, ID_CE_NAME_CONSTRAINTS))
-            && lacks(cert, ID_CE_SUBJECT_ALT_NAME)
-            && parse(cert).is_ok_and(|cert| {
-                let name = cert.subject().iter().find(|it| it.oid == COMMON_NAME);
-                name.is_some_and(|it| it.value.value().eq_ignore_ascii_case(host.as_bytes()))
-            })
+        if self.own_roots.is_empty() || !issuers.all(|it| lacks(it, ID_CE_NAME_CONSTRAINTS)) {
+            return false;
+        }
+        let Ok(cert) = parse(cert) else { return false };
+        let Ok(names) = cert.get_extension::<SubjectAltName>() else { return false };
+        let is_address = matches!(host, ServerName::IpAddress(_));
+        let text = host.to_str();
+        let mut has_own_kind = false;
+        for name in names.iter().flat_map(|(_, names)| &names.0) {
+            match name {
+                GeneralName::DnsName(name) if is_address && name.as_str() == text => return true,
+                GeneralName::DnsName(_) => has_own_kind |= !is_address,
+                GeneralName::IpAddress(_) => has_own_kind |= is_address,
+                _ => {}
+            }
+        }
+        let common_name = cert.subject().iter().find(|it| it.oid == COMMON_NAME);
+        let Some(common_name) = common_name.filter(|_| !has_own_kind) else { return false };
+        let is_named = |name: &str| common_name.value.value().eq_ignore_ascii_case(name.as_bytes());
+        // A wildcard stands for the first label of a DNS name.
+        let domain = text.split_once('.').filter(|_| !is_address);
+        is_named(&text) || domain.is_some_and(|(_, domain)| is_named(&format!("*.{domain}")))
     }
 }
 
@@ -153,7 +172,7 @@ impl ServerCertVerifier for Verifier {
                 verdict => return verdict,
             }
         }
-        if self.checks_name && !self.has_common_name(cert, intermediates, &name.to_str()) {
+        if self.checks_name && !self.has_legacy_name(cert, intermediates, name) {
             verify_server_name(&ParsedCertificate::try_from(cert)?, name)?;
         }
         Ok(ServerCertVerified::assertion())
