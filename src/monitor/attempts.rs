@@ -61,19 +61,6 @@ fn is_unwanted() -> bool {
     LevelFilter::current() < Level::INFO || log::may_block() && CALLSITE.interest().is_never()
 }
 
-/// Logs a failed attempt, for a queue in another crate. The caller holds no lock.
-#[inline]
-pub fn failed_attempt(
-    queue: Option<&str>,
-    key: Option<&str>,
-    attempt: u32,
-    error: &str,
-    is_buried: bool,
-) {
-    let event = if is_buried { JobEvent::FailedAndBuried } else { JobEvent::Failed };
-    event.log(queue, key, attempt, error);
-}
-
 impl JobEvent {
     /// Returns whether only `tracing` wants the event.
     #[inline]

@@ -145,9 +145,24 @@ pub enum GuardError {
     Sqlx(sqlx::Error),
 }
 
+impl GuardError {
+    fn is_serialization_failure(&self) -> bool {
+        match self {
+            Self::Database(error) => error.code() == Some(&SqlState::T_R_SERIALIZATION_FAILURE),
+            #[cfg(feature = "sqlx")]
+            Self::Sqlx(sqlx::Error::Database(error)) => error.code().as_deref() == Some("40001"),
+            _ => false,
+        }
+    }
+}
+
 impl fmt::Display for GuardError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            // `finish` cannot give this advice itself: catching the error would take a subtransaction.
+            _ if self.is_serialization_failure() => f.write_str(
+                "the lease could not be checked in this snapshot: retry, and call this first in the transaction (40001)",
+            ),
             Self::Lost(lost) => lost.fmt(f),
             Self::Over { token } => {
                 write!(f, "the lease with token {token} has ended: roll the transaction back")

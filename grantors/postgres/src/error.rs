@@ -230,9 +230,10 @@ impl ConnectError {
     }
 
     /// Returns whether a failed reconnect fails the requests that wait. Anything else is an outage: the same settings
-    /// have worked before, and passwords, roles and certificates change while clients run.
+    /// have worked before, and passwords, roles and certificates change while clients run. A restore drops the schema,
+    /// and can be found halfway, with the right version but no `revision()`.
     pub(crate) fn is_final(&self) -> bool {
-        matches!(self, Self::NotMigrated { .. } | Self::WrongVersion { .. })
+        matches!(self, Self::WrongVersion { found, needed, .. } if found != needed)
     }
 }
 

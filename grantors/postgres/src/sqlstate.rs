@@ -94,8 +94,8 @@ impl Class {
             ("25" | "0A" | "20" | "26", _) | (_, "42P05") => Self::Unusable,
             // Invalid authorization, invalid catalog name; insufficient_privilege.
             ("28" | "3D", _) | (_, "42501") => Self::Denied,
-            // Invalid schema name; undefined_table, undefined_function.
-            ("3F", _) | (_, "42P01" | "42883") => Self::Missing,
+            // Invalid schema name; undefined_table, undefined_function; undefined_object, for the row type of a table.
+            ("3F", _) | (_, "42P01" | "42883" | "42704") => Self::Missing,
             // A primary key is missing until a restore has ended: see `primary_keys`.
             (_, "42P10" | "42803") => Self::Transient,
             // Data exception, integrity constraint, syntax error, program limit; this crate's own codes, and a
@@ -118,7 +118,7 @@ fn outages_are_told_from_the_faults_of_a_statement() {
         (Class::Transient, "57014 40001 40P01 42803 42P10 55000 55P03 58030 XX000 ZZ999"),
         (Class::Exhausted, "53100 53200 53300"),
         (Class::Denied, "28000 28P01 3D000 42501"),
-        (Class::Missing, "3F000 42P01 42883"),
+        (Class::Missing, "3F000 42P01 42883 42704"),
         (Class::Invalid, "22P05 22021 23505 42601 54000 LH001 P0001"),
     ] {
         codes.split(' ').for_each(|code| assert_eq!(Class::of_code(code), class, "{code}"));

@@ -76,6 +76,10 @@ impl<T: Send + Sync + 'static> BackendClaim for Running<T> {
         self.claim.delay_if_lost(delay);
     }
 
+    fn repeat_if_failed(&mut self, delay: Option<Duration>) {
+        Lease::key(&self.claim).set_repeat_if_failed(delay);
+    }
+
     fn may_be_finished(&self) -> bool {
         Lease::key(&self.claim).may_be_finished()
     }
@@ -92,6 +96,11 @@ impl<T: Send + Sync + 'static> BackendClaim for Running<T> {
         }
         let repeated = self.claim.repeat_in(delay);
         Reply::new(async { repeated.await.map(|()| publish()).map_err(|error| error.to_string()) })
+    }
+
+    fn postpone(self, delay: Duration, error: String) -> Reply<Result<(), String>> {
+        let ended = self.claim.postpone(delay, error);
+        Reply::new(async { ended.await.map_err(|error| error.to_string()) })
     }
 
     fn requeue(self) -> Reply<Result<(), String>> {

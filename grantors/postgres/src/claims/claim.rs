@@ -193,7 +193,32 @@ impl<T: ?Sized> Claim<T> {
         delay: Duration,
         error: impl fmt::Display,
     ) -> Reply<Result<(), EndError>> {
-        self.end(Outcome::Failed(delay, storable(ERROR_FORMAT.describe(&error))))
+        self.end(Outcome::Failed(delay, storable(&ERROR_FORMAT.describe(&error))))
+    }
+
+    /// Makes the item ready again after `delay`, without using an attempt. Call it if the item cannot run yet, for example
+    /// because of a rate limit. The item keeps its age, and its next worker sees `reason` as the last error.
+    ///
+    /// If `delay` is zero, or the item has a [limit of its own](super::PushOptions::max_attempts), this is
+    /// [`retry_in`](Self::retry_in).
+    ///
+    /// # Errors
+    ///
+    /// [`EndError`]. The item is with another worker, or goes to one.
+    ///
+    /// # Cancel safety
+    ///
+    /// The call ends the claim. Dropping the reply loses only the confirmation.
+    #[doc(alias = "snooze")]
+    pub fn postpone(
+        self,
+        delay: Duration,
+        reason: impl fmt::Display,
+    ) -> Reply<Result<(), EndError>> {
+        if delay.is_zero() {
+            return self.retry_in(delay, reason);
+        }
+        self.end(Outcome::Postponed(delay, storable(&ERROR_FORMAT.describe(&reason))))
     }
 
     /// Ends the last attempt: the item makes no sense, and is not tried again. It stays in the queue, and can be
@@ -207,7 +232,7 @@ impl<T: ?Sized> Claim<T> {
     ///
     /// The call ends the claim. Dropping the reply loses only the confirmation.
     pub fn bury(self, reason: impl fmt::Display) -> Reply<Result<(), EndError>> {
-        self.end(Outcome::Buried(storable(ERROR_FORMAT.describe(&reason))))
+        self.end(Outcome::Buried(storable(&ERROR_FORMAT.describe(&reason))))
     }
 
     pub(super) fn guarding(&self) -> Check<Item> {

@@ -9,10 +9,8 @@ use leasehold::{Cause, Token, Watch};
 use tokio::sync::oneshot;
 
 use super::error::EndError;
+use super::reporter::Reporter;
 use crate::clock::now;
-
-/// The longest error text that is stored, in bytes.
-const MAX_ERROR: usize = 64 << 10;
 
 /// Counts a claim among those that run in this process, until the database has confirmed its end.
 pub(super) type Presence = Arc<()>;
@@ -73,6 +71,8 @@ struct State {
     valid_until: Duration,
     is_leased: bool,
     outcome: Outcome,
+    /// A failure gives this run up, and the item repeats after this delay. That needs the default limit.
+    repeat_if_failed: Option<Duration>,
     /// The position of the claim's end among the driver's updates. Once it is set, the outcome is final.
     end: Option<u64>,
     /// The end was sent and its response was lost.
@@ -108,15 +108,24 @@ pub(super) enum Outcome {
     /// Its worker dropped the claim: it goes to the back.
     Dropped,
     /// Its worker cannot decode it, and leaves it to others: it is ready again after the delay.
-    Deferred(Duration),
+    Deferred(Duration, Arc<Undecodable>),
     Finished,
     /// Finished, and due again after the delay.
     Repeated(Duration),
     Failed(Duration, Arc<str>),
+    /// Its worker has chosen the delay. That is a failure only if the item has a limit of its own.
+    Postponed(Duration, Arc<str>),
     /// Its worker panicked or hung, possibly over another item of the same batch.
     /// Without an error text, the cause is that of the lease's end.
     Lost(Duration, Option<&'static str>),
     Buried(Arc<str>),
+}
+
+/// What it takes to bury an item that does not decode. The database knows since when it has not.
+pub(super) struct Undecodable {
+    pub(super) patience: Duration,
+    pub(super) reason: Arc<str>,
+    pub(super) reporter: Reporter,
 }
 
 impl Outcome {
@@ -124,7 +133,8 @@ impl Outcome {
     pub(super) fn is_return(&self) -> bool {
         match self {
             Self::Restored | Self::Dropped => true,
-            Self::Deferred(delay)
+            Self::Deferred(delay, _)
+            | Self::Postponed(delay, _)
             | Self::Repeated(delay)
             | Self::Failed(delay, _)
             | Self::Lost(delay, _) => delay.is_zero(),
@@ -133,11 +143,8 @@ impl Outcome {
     }
 }
 
-/// Returns an error text within the limit, and without NUL characters.
-pub(super) fn storable(mut text: String) -> Arc<str> {
-    if text.len() > MAX_ERROR {
-        text.replace_range(text.floor_char_boundary(MAX_ERROR - 3).., "...");
-    }
+/// Returns an error text without NUL characters.
+pub(super) fn storable(text: &str) -> Arc<str> {
     text.replace('\0', " ").into()
 }
 
@@ -213,6 +220,10 @@ impl Item {
         self.state().outcome.clone()
     }
 
+    pub(super) fn repeat_if_failed(&self) -> Option<Duration> {
+        self.state().repeat_if_failed
+    }
+
     /// Returns why the lease was lost. This may call the grantor, so the driver's lock must not be held.
     pub(super) fn cause(&self) -> Option<Cause> {
         let watch = self.state().watch.as_ref().and_then(Weak::upgrade);
@@ -282,6 +293,10 @@ impl Item {
             (state.outcome, state.caller) = (outcome, caller);
         }
         is_open
+    }
+
+    pub(super) fn set_repeat_if_failed(&self, delay: Option<Duration>) {
+        self.state().repeat_if_failed = delay;
     }
 
     pub(super) fn set_watch(&self, watch: &Arc<Watch<Self>>) {

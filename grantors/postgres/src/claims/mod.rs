@@ -12,6 +12,7 @@ mod options;
 mod payload;
 mod queue;
 mod receipt;
+mod reporter;
 mod worker;
 
 pub use backend::JobExt;

@@ -31,7 +31,7 @@ const _: () = assert!(MAX_BATCH < 1 << 16);
 pub struct PushOptions {
     delay: Duration,
     priority: u8,
-    max_attempts: u32,
+    max_attempts: Option<u32>,
     rerun: bool,
 }
 
@@ -42,10 +42,10 @@ impl Default for PushOptions {
 }
 
 impl PushOptions {
-    /// Returns the options of [`Claims::push`](super::Claims::push): no delay, priority 0, and 20 attempts.
+    /// Returns the options of [`Claims::push`](super::Claims::push): no delay, priority 0, and the default attempts.
     #[must_use]
     pub const fn new() -> Self {
-        Self { delay: Duration::ZERO, priority: 0, max_attempts: 20, rerun: false }
+        Self { delay: Duration::ZERO, priority: 0, max_attempts: None, rerun: false }
     }
 
     /// Sets the time after which the item can be claimed (default: at once). A push rejects more than 1,000 years.
@@ -66,10 +66,11 @@ impl PushOptions {
     /// Sets how often the item is tried (default: 20, which last about 7 hours with a runner's default backoff). When that
     /// many attempts have failed, the item is [buried](super::Claims::buried). 0 means 1.
     ///
-    /// [`until_empty`](super::Next::until_empty) waits for the first 6 of 20 attempts, and for all of any other number.
+    /// A limit that you set is strict, even one of 20: [`postpone`](super::Claim::postpone) uses an attempt, a periodic job
+    /// is buried like any other, and [`until_empty`](super::Next::until_empty) waits for every attempt.
     #[must_use]
     pub const fn max_attempts(mut self, attempts: u32) -> Self {
-        self.max_attempts = attempts;
+        self.max_attempts = Some(attempts);
         self
     }
 
@@ -96,7 +97,7 @@ pub(super) struct Push {
     pub(super) item: String,
     pub(super) delay_us: i64,
     pub(super) priority: i32,
-    pub(super) max_attempts: i32,
+    pub(super) max_attempts: Option<i32>,
 }
 
 impl Push {
@@ -109,12 +110,13 @@ impl Push {
                 "the delay is {delay:?}, and the limit is 1000 years"
             )));
         }
+        // The last argument is named, so that `stored_limit` does not take this for a client of revision 12.
         let sql = if rerun {
-            "SELECT CASE WHEN {schema}.rerun($1, $2, $3, $4 * interval '1 microsecond', $5, $6) THEN text 'pushed' END"
+            "SELECT CASE WHEN {schema}.rerun($1, $2, $3, $4 * interval '1 microsecond', $5, max_attempts => $6) THEN text 'pushed' END"
         } else {
-            "SELECT {schema}.try_push($1, $2, $3, $4 * interval '1 microsecond', $5, $6)"
+            "SELECT {schema}.try_push($1, $2, $3, $4 * interval '1 microsecond', $5, max_attempts => $6)"
         };
-        let max_attempts = i32::try_from(max_attempts.max(1)).unwrap_or(i32::MAX);
+        let max_attempts = max_attempts.map(|it| i32::try_from(it.max(1)).unwrap_or(i32::MAX));
         Ok(Self {
             sql,
             operation: if rerun { Operation::Rerun } else { Operation::Push },

@@ -13,12 +13,13 @@ use log::Level;
 use tokio::task::{JoinHandle, unconstrained};
 use tokio::time::Sleep;
 
-use super::claim::Claim;
+use super::claim::{Claim, ERROR_FORMAT};
 use super::deferral::Deferral;
-use super::driver::{Handle, Reporter, Step, Wish, Withdrawal, WorkerLoop};
-use super::item::{Item, Outcome, storable};
+use super::driver::{Handle, Step, Wish, Withdrawal, WorkerLoop};
+use super::item::{Item, Outcome, Undecodable, storable};
 use super::options::MAX_BATCH;
 use super::payload::{Decode, decode_safely};
+use super::reporter::Reporter;
 use crate::limits::{MAX_HOLDER, check_text};
 use crate::logging::log_at;
 
@@ -169,7 +170,7 @@ impl<T: ?Sized> Worker<T> {
         let content = item.content().get().expect("the driver delivers only loaded items");
         let (space, key) = (&self.driver.space, &content.key);
         decode_safely(self.decode, &content.value).map_err(|reason| {
-            let reason = storable(reason);
+            let reason = storable(&ERROR_FORMAT.describe(&reason));
             let lag = item.grant().lag();
             let Some((delay, is_first)) =
                 self.deferral.delay(key, &content.value, lag, Instant::now())
@@ -183,7 +184,8 @@ impl<T: ?Sized> Worker<T> {
                     "queue {space:?} leaves job {key:?} to other workers: {reason}"
                 );
             }
-            Outcome::Deferred(delay)
+            let (patience, reporter) = (self.deferral.patience, self.reporter.clone());
+            Outcome::Deferred(delay, Arc::new(Undecodable { patience, reason, reporter }))
         })
     }
 }
@@ -234,7 +236,7 @@ impl<T: ?Sized> Next<T> {
     /// process. These do not count, and stay in the queue:
     ///
     /// - buried items;
-    /// - items that wait for a retry after at least 6 of the default 20 attempts have failed;
+    /// - items that wait for a retry after at least 6 of the default attempts have failed;
     /// - items that this worker [cannot decode](super::Claims::defer_undecodable).
     ///
     /// Leaving the last two kinds is logged.

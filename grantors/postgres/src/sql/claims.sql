@@ -50,26 +50,76 @@ BEGIN
 END
 $leasehold$;
 
+-- Turns an end of `update_claims` that depends on its item into a plain one. The caller has locked the item at `place`.
+-- `answer` is for the client, unless it is NULL.
+CREATE OR REPLACE FUNCTION {schema}.resolve_end(
+    place tid, old_place_us bigint, bound_us bigint, INOUT kind text, INOUT time_us bigint, OUT answer text
+) LANGUAGE plpgsql AS $leasehold$
+DECLARE
+    at timestamptz := clock_timestamp();
+    job record;
+    first_failure timestamptz;
+BEGIN
+    SELECT i.space, i.key, i.max_attempts = 20 AS has_default_limit INTO job FROM {schema}.item i WHERE i.ctid = place;
+    IF kind IN ('retry', 'lose') THEN
+        IF job.has_default_limit THEN
+            kind := 'repeat';
+            time_us := bound_us;
+            answer := 'repeated';
+        END IF;
+        RETURN;
+    ELSIF kind = 'postpone' AND NOT job.has_default_limit THEN
+        kind := 'retry';
+        RETURN;
+    END IF;
+    -- The item is deferred. If its last deferral has given it its old place, this one continues that history.
+    time_us := time_us + (date_part('epoch', at) * 1000000)::bigint;
+    INSERT INTO {schema}.deferral AS d (space, key, due, since, undecodable_since)
+        VALUES (
+            job.space, job.key, timestamptz 'epoch' + time_us * interval '1 microsecond',
+            timestamptz 'epoch' + old_place_us * interval '1 microsecond', CASE WHEN kind = 'defer' THEN at END)
+        ON CONFLICT (space, key) DO UPDATE SET
+            due = excluded.due,
+            since = CASE WHEN d.due = excluded.since THEN d.since ELSE excluded.since END,
+            undecodable_since = CASE WHEN d.due = excluded.since AND kind = 'defer'
+                THEN coalesce(d.undecodable_since, at) ELSE excluded.undecodable_since END
+        RETURNING d.undecodable_since INTO first_failure;
+    answer := CASE WHEN kind = 'postpone' THEN 'postponed' END;
+    kind := CASE WHEN first_failure + bound_us * interval '1 microsecond' <= at THEN 'bury' ELSE 'restore' END;
+END
+$leasehold$;
+
 -- Renews and ends claims.
 --
---   kind    | the item                                                         | counts an attempt
---   renew   | stays claimed for `time`                                         |
---   finish  | is deleted                                                       |
---   repeat  | is ready after `time`, without attempts or an error              |
---   restore | gets its old place back, which is `time` after 1970              | no
---   return  | is ready after `time`                                            | no
---   retry   | is ready after `time`, or buried if that was its last attempt    | yes
---   lose    | the same, but is not buried if it was part of a batch            | yes
---   bury    | is buried                                                        | yes
---   refund  | gets its attempt back if the claim has lapsed                    | no
+--   kind     | the item                                                         | counts an attempt
+--   renew    | stays claimed for `time`                                         |
+--   finish   | is deleted                                                       |
+--   repeat   | is ready after `time`, without attempts or an error              |
+--   restore  | gets its old place back, which is `time` after 1970              | no
+--   return   | is ready after `time`                                            | no
+--   postpone | the same. If it has a limit of its own, this means `retry`       | no
+--   defer    | the same, but is buried once it has been undecodable for `bound` | no
+--   retry    | is ready after `time`, or buried if that was its last attempt    | yes
+--   lose     | the same, but is not buried if it was part of a batch            | yes
+--   bury     | is buried                                                        | yes
+--   refund   | gets its attempt back if the claim has lapsed                    | no
 --
 -- While the database is read-only for its users, `retry` means `return`.
 --
--- Returns only the exceptions, by their position: 'buried'; 'over', if the claim had ended; 'busy', if its row is locked.
+-- `times` has one `time` for each update. If any update needs more, one `old_place` and then one `bound` for each follow:
+--
+--   * `postpone` and `defer` need the `old_place`, by which the item keeps its age. `return` may have one;
+--   * `retry` and `lose` with a `bound` give up the run of an item with the default limit. It repeats after that time.
+--
+-- Returns only the exceptions, by their position: 'buried'; 'postponed' or 'repeated', if the item's limit allowed that;
+-- 'over', if the claim had ended; 'busy', if its row is locked.
 CREATE OR REPLACE FUNCTION {schema}.update_claims(ids uuid[], kinds text[], times bigint[], errors bytea[])
 RETURNS TABLE (answer text, number int) LANGUAGE plpgsql AS $leasehold$
 DECLARE
     places tid[];
+    old_place bigint;
+    bound bigint;
+    resolved record;
 BEGIN
     -- FOR UPDATE conflicts with the lock of `guard`, so what a worker writes under its claim is committed before the next
     -- claim. Renewals must not conflict with it.
@@ -82,9 +132,6 @@ BEGIN
             DELETE FROM {schema}.item i WHERE i.ctid = ANY (places);
             RETURN;
         END IF;
-    END IF;
-    IF 'retry' = ANY (kinds) THEN
-        kinds := CASE WHEN {schema}.is_read_only() THEN array_replace(kinds, 'retry', 'return') ELSE kinds END;
     END IF;
     -- NULL where the row is gone, expired or locked.
     places := ARRAY (
@@ -106,6 +153,29 @@ BEGIN
                 WHERE m.place IS NULL AND m.kind <> 'refund';
         PERFORM {schema}.refund(m.id) FROM unnest(ids, kinds) AS m (id, kind) WHERE m.kind = 'refund';
     END IF;
+    IF cardinality(times) > cardinality(ids) THEN
+        FOR n IN 1 .. cardinality(ids) LOOP
+            old_place := times[cardinality(ids) + n];
+            bound := times[2 * cardinality(ids) + n];
+            CONTINUE WHEN places[n] IS NULL OR coalesce(old_place, bound) IS NULL;
+            resolved := {schema}.resolve_end(places[n], old_place, bound, kinds[n], times[n]);
+            IF kinds[n] = 'defer' AND resolved.kind <> 'bury' THEN
+                -- A worker that can decode the item must not see this as a failure.
+                errors[n] := NULL;
+            END IF;
+            kinds[n] := resolved.kind;
+            times[n] := resolved.time_us;
+            IF resolved.answer IS NOT NULL THEN
+                answer := resolved.answer;
+                number := n;
+                RETURN NEXT;
+            END IF;
+        END LOOP;
+        times := times[:cardinality(ids)];
+    END IF;
+    IF 'retry' = ANY (kinds) THEN
+        kinds := CASE WHEN {schema}.is_read_only() THEN array_replace(kinds, 'retry', 'return') ELSE kinds END;
+    END IF;
     IF 'finish' = ANY (kinds) THEN
         DELETE FROM {schema}.item i WHERE i.ctid = ANY (ARRAY (
             SELECT m.place FROM unnest(places, kinds) AS m (place, kind) WHERE m.kind = 'finish'));
@@ -115,13 +185,14 @@ BEGIN
             UPDATE {schema}.item i SET
                 claim = CASE WHEN m.kind = 'renew' THEN i.claim END,
                 attempts = CASE WHEN m.kind = 'repeat' THEN 0 ELSE i.attempts - (m.kind IN ('restore', 'return'))::int END,
-                last_error = CASE WHEN m.kind <> 'repeat' THEN coalesce({schema}.storable(m.error), i.last_error) END,
+                holder = CASE WHEN m.kind <> 'repeat' THEN i.holder END,
+                last_error = coalesce({schema}.storable(m.error), CASE WHEN m.kind <> 'repeat' THEN i.last_error END),
                 due = CASE
                     WHEN m.kind = 'renew' THEN greatest(i.due, clock_timestamp() + m.us * interval '1 microsecond')
                     WHEN m.kind = 'restore' THEN timestamptz 'epoch' + m.us * interval '1 microsecond'
-                    WHEN m.kind = 'bury' OR i.attempts >= i.max_attempts
+                    WHEN m.kind = 'bury' OR i.attempts >= {attempt_limit}
                         AND (m.kind = 'retry' OR m.kind = 'lose' AND NOT {schema}.is_batched(i.claim))
-                        AND i.attempts - i.max_attempts >= (
+                        AND i.attempts - {attempt_limit} >= (
                             SELECT count(*) FROM {schema}.pending_refund r WHERE r.space = i.space AND r.token = i.token
                         ) THEN 'infinity'
                     ELSE clock_timestamp() + m.us * interval '1 microsecond'
@@ -164,18 +235,20 @@ DECLARE
     -- A cursor locks only the rows that are fetched.
     candidates NO SCROLL CURSOR FOR
         SELECT i.ctid AS place, i.due, i.attempts, i.claim, i.token,
-            i.claim IS NOT NULL AND (i.attempts >= i.max_attempts - 1 OR i.last_error LIKE {schema}.lost('%')) AS is_suspect,
+            i.claim IS NOT NULL AND (i.attempts >= {attempt_limit} - 1 OR i.last_error LIKE {schema}.lost('%')) AS is_suspect,
             octet_length(i.key)::bigint + octet_length(i.item) + coalesce(octet_length(i.last_error), 0) AS size,
             CASE
-                WHEN i.claim IS NOT NULL AND i.attempts >= i.max_attempts AND NOT {schema}.is_batched(i.claim)
+                WHEN i.claim IS NOT NULL AND i.attempts >= {attempt_limit} AND NOT {schema}.is_batched(i.claim)
                     THEN {schema}.lost(i.holder)
                 WHEN NOT is_utf8 AND ({schema}.readable(i.key) <> i.key OR {schema}.readable(i.item) <> i.item)
                     THEN 'the key or the item cannot be converted to UTF-8'
             END AS fault
         FROM {schema}.item i WHERE i.space = of_space AND i.priority = level AND i.due <= at
-            -- An item with a follow-up was replaced. The first condition is evaluated once, and usually spares the lookups.
+            -- An item with a follow-up was replaced, and a removal stops a repeat. The first condition is evaluated once,
+            -- and usually spares the lookups.
             AND (NOT EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = of_space)
-                OR (SELECT f.key FROM {schema}.follow_up f WHERE f.space = of_space AND f.key = i.key) IS NULL)
+                OR (SELECT f.due = 'infinity' AND (i.holder IS NOT NULL OR i.token IS NULL)
+                    FROM {schema}.follow_up f WHERE f.space = of_space AND f.key = i.key) IS NOT FALSE)
         ORDER BY i.due FOR UPDATE SKIP LOCKED;
     ready record;
     next_due timestamptz;
@@ -340,7 +413,8 @@ BEGIN
         FROM {schema}.item i WHERE i.space = of_space AND i.priority = level AND i.due <= at
             -- As in `take_items`.
             AND (NOT EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = of_space)
-                OR (SELECT f.key FROM {schema}.follow_up f WHERE f.space = of_space AND f.key = i.key) IS NULL)
+                OR (SELECT f.due = 'infinity' AND (i.holder IS NOT NULL OR i.token IS NULL)
+                    FROM {schema}.follow_up f WHERE f.space = of_space AND f.key = i.key) IS NOT FALSE)
         ORDER BY i.due LIMIT total FOR UPDATE SKIP LOCKED
     ) c HAVING count(*) FILTER (WHERE c.attempts = 0) = total AND sum(c.size) <= budget;
     IF NOT FOUND THEN
@@ -445,12 +519,14 @@ BEGIN
             -- Buried items come last in each priority, so none of them is read but the first.
             CONTINUE WHEN head.due = 'infinity';
             PERFORM FROM {schema}.item i WHERE i.space = of_space AND i.priority = level AND i.due < 'infinity'
-                AND NOT {schema}.keeps_failing(i.claim, i.due, i.attempts, i.max_attempts, at) ORDER BY i.due LIMIT 1;
+                AND (NOT {schema}.keeps_failing(i.claim, i.due, i.attempts, i.max_attempts, at)
+                    OR i.due = (SELECT d.due FROM {schema}.deferral d WHERE d.space = of_space AND d.key = i.key))
+                ORDER BY i.due LIMIT 1;
             EXIT WHEN FOUND;
             of_key := {schema}.readable(head.key);
             attempt := head.attempts;
         END LOOP;
-        IF level IS NULL AND NOT EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = of_space) THEN
+        IF level IS NULL AND NOT EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = of_space AND f.due < 'infinity') THEN
             answer := 'empty';
             RETURN NEXT;
         END IF;

@@ -1,4 +1,5 @@
--- Deletes what has not been used for an hour, and the refunds that no item can get. Returns whether there is more.
+-- Deletes what has not been used for an hour, and the refunds, removals and deferrals that apply to no item.
+-- Returns whether there is more.
 --
 -- Only the publisher sweeps a replicated table. A subscriber skips the update of a row that it lacks, and would miss a grant.
 CREATE OR REPLACE FUNCTION {schema}.sweep() RETURNS boolean LANGUAGE plpgsql {by_index} AS $leasehold$
@@ -23,6 +24,17 @@ BEGIN
         SELECT r.ctid FROM {schema}.pending_refund r WHERE r.token IS DISTINCT FROM (
             SELECT i.token FROM {schema}.item i WHERE i.key = ANY (ARRAY[r.key]) AND i.space = r.space ORDER BY i.key
         ) LIMIT 1000 FOR UPDATE SKIP LOCKED
+    ));
+    DELETE FROM {schema}.pending_removal WHERE {schema}.is_replicated('{schema}.pending_removal') IS NOT TRUE AND ctid = ANY (ARRAY (
+        SELECT r.ctid FROM {schema}.pending_removal r WHERE r.due IS DISTINCT FROM (
+            SELECT f.due FROM {schema}.follow_up f WHERE f.space = r.space AND f.key = r.key
+        ) LIMIT 1000 FOR UPDATE SKIP LOCKED
+    ));
+    DELETE FROM {schema}.deferral WHERE {schema}.is_replicated('{schema}.deferral') IS NOT TRUE AND ctid = ANY (ARRAY (
+        SELECT d.ctid FROM {schema}.deferral d WHERE (
+            SELECT i.due = d.due OR i.claim IS NOT NULL FROM {schema}.item i
+                WHERE i.key = ANY (ARRAY[d.key]) AND i.space = d.space ORDER BY i.key
+        ) IS NOT TRUE LIMIT 1000 FOR UPDATE SKIP LOCKED
     ));
     DELETE FROM {schema}.lease_request WHERE {schema}.is_replicated('{schema}.lease_request') IS NOT TRUE AND ctid = ANY (ARRAY (
         SELECT r.ctid FROM {schema}.lease_request r WHERE (SELECT w.id FROM {schema}.waiter w WHERE w.id = r.id) IS NULL

@@ -1,4 +1,4 @@
--- A view is created only if it is missing. Replacing it would wait for every transaction that has read it.
+-- A view is created only if it is missing or outdated. Replacing it waits for every transaction that has read it.
 
 -- Who holds what. The table `lease` also keeps released and expired rows.
 IF to_regclass('{schema}.live_leases') IS NULL THEN
@@ -20,16 +20,16 @@ IF to_regclass('{schema}.lease_waiters') IS NULL THEN
 END IF;
 
 -- The jobs of each queue by state. A job whose last attempt has expired counts as buried before anyone marks it so.
-IF to_regclass('{schema}.queue_depths') IS NULL THEN
-    CREATE VIEW {schema}.queue_depths AS
+IF to_regclass('{schema}.queue_depths') IS NULL OR found_revision < 13 THEN
+    CREATE OR REPLACE VIEW {schema}.queue_depths AS
         SELECT i.space AS queue,
                 count(*) FILTER (WHERE s.state = 'ready') AS ready, count(*) FILTER (WHERE s.state = 'claimed') AS claimed,
                 count(*) FILTER (WHERE s.state = 'delayed') AS delayed, count(*) FILTER (WHERE s.state = 'buried') AS buried,
-                statement_timestamp() - min(i.due) FILTER (WHERE s.state = 'ready') AS oldest
-            FROM {schema}.item i, LATERAL (SELECT CASE
+                statement_timestamp() - least(min(i.due) FILTER (WHERE s.state = 'ready'), min(d.since)) AS oldest
+            FROM {schema}.item i LEFT JOIN {schema}.deferral d USING (space, key, due), LATERAL (SELECT CASE
                 WHEN i.due = 'infinity' THEN 'buried'
                 WHEN i.due > statement_timestamp() THEN CASE WHEN i.claim IS NULL THEN 'delayed' ELSE 'claimed' END
-                WHEN i.claim IS NOT NULL AND i.attempts >= i.max_attempts AND NOT {schema}.is_batched(i.claim) THEN 'buried'
+                WHEN i.claim IS NOT NULL AND i.attempts >= {attempt_limit} AND NOT {schema}.is_batched(i.claim) THEN 'buried'
                 ELSE 'ready'
             END) s (state)
             GROUP BY i.space;

@@ -22,10 +22,11 @@ CREATE TABLE IF NOT EXISTS {schema}.item (
     due timestamptz NOT NULL,
     -- How many have begun, without those that were given back.
     attempts int NOT NULL DEFAULT 0,
+    -- 20 is the default, and -20 a limit of 20 that the user has set: see `stored_limit`.
     max_attempts int NOT NULL,
     last_error text,
     claim uuid,
-    -- Of the last claim.
+    -- Of the last claim. An item that waits for a repeat has a token, but no holder.
     token bigint,
     holder text,
     PRIMARY KEY (key, space)
@@ -41,6 +42,10 @@ CREATE TABLE IF NOT EXISTS {schema}.idle (
 -- Items pushed with `rerun` while their key was claimed. Each replaces the row in `item` once that claim has ended.
 -- Whoever reads the queue next does that (`settle`), so a push never has to synchronize with the end of a claim.
 -- `settle` may have to skip one, so no item with a follow-up is ever claimed.
+--
+-- A row that is due at infinity is a *removal*: `remove` has met the item while it was claimed. The item is retried as
+-- usual, but deleted instead of its next repeat. It is stored here because every push of its key reads this table, and
+-- cancels it.
 CREATE TABLE IF NOT EXISTS {schema}.follow_up (
     space text COLLATE "C" NOT NULL,
     key text COLLATE "C" NOT NULL,
@@ -49,6 +54,15 @@ CREATE TABLE IF NOT EXISTS {schema}.follow_up (
     due timestamptz NOT NULL,
     max_attempts int NOT NULL,
     PRIMARY KEY (space, key)
+);
+
+-- Removals whose place in `follow_up` is taken by a rerun. Each takes that place when the rerun is promoted. `due` is the
+-- rerun's, so a later rerun cancels the removal. `remove` must not lock the rerun, or an open transaction would delay it.
+CREATE TABLE IF NOT EXISTS {schema}.pending_removal (
+    space text COLLATE "C" NOT NULL,
+    key text COLLATE "C" NOT NULL,
+    due timestamptz NOT NULL,
+    PRIMARY KEY (space, key, due)
 );
 
 -- Claims that have lapsed, and whose items have since been claimed again or buried. `is_batched` and `refund` need them.
@@ -70,6 +84,19 @@ CREATE TABLE IF NOT EXISTS {schema}.pending_refund (
     claim uuid NOT NULL,
     key text COLLATE "C" NOT NULL,
     PRIMARY KEY (space, token, claim)
+);
+
+-- The history of items that were dropped, postponed or left to other workers. A row applies only while its item is due
+-- at the same time, so whatever else changes or deletes an item can ignore it.
+CREATE TABLE IF NOT EXISTS {schema}.deferral (
+    space text COLLATE "C" NOT NULL,
+    key text COLLATE "C" NOT NULL,
+    due timestamptz NOT NULL,
+    -- When the item was ready before the first of these deferrals. Its age counts from then.
+    since timestamptz NOT NULL,
+    -- Since when no worker could decode it.
+    undecodable_since timestamptz,
+    PRIMARY KEY (space, key)
 );
 
 DO $leasehold$
@@ -152,19 +179,47 @@ BEGIN
 END
 $leasehold$;
 
+-- Returns the `max_attempts` to store for a push. NULL asks for the default.
+--
+-- The default is stored as 20, which earlier revisions have used for it, so that a migration changes no row. A client of
+-- revision 12 also asks for it with 20. Only the text of its statement tells it from a caller who means that number.
+CREATE OR REPLACE FUNCTION {schema}.stored_limit(max_attempts int) RETURNS int LANGUAGE sql AS $leasehold$
+    SELECT CASE
+        WHEN max_attempts IS NULL THEN 20
+        WHEN max_attempts <> 20 THEN max_attempts
+        WHEN strpos(current_query(), '($1, $2, $3, $4 * interval ''1 microsecond'', $5, $6)') > 0 THEN 20
+        ELSE -20
+    END
+$leasehold$;
+
+-- Cancels the removal of a key that is pushed again, and has a follow-up that is due at `of_due`. Returns whether that
+-- was the removal itself, and not a rerun.
+CREATE OR REPLACE FUNCTION {schema}.cancel_removal(queue text, of_key text, of_due timestamptz) RETURNS boolean
+LANGUAGE plpgsql AS $leasehold$
+BEGIN
+    DELETE FROM {schema}.pending_removal r WHERE r.space = queue AND r.key = of_key;
+    DELETE FROM {schema}.follow_up f WHERE f.space = queue AND f.key = of_key AND f.due = 'infinity';
+    RETURN of_due = 'infinity';
+END
+$leasehold$;
+
 -- Adds an item to a queue, and returns 'pushed'. Returns 'exists' if an unfinished item has this key, or 'buried' if a
 -- dead letter has.
 CREATE OR REPLACE FUNCTION {schema}.try_push(
     queue text, new_key text, new_item text,
-    delay interval DEFAULT '0', priority int DEFAULT 0, max_attempts int DEFAULT 20
+    delay interval DEFAULT '0', priority int DEFAULT 0, max_attempts int DEFAULT NULL
 ) RETURNS text LANGUAGE plpgsql {by_index} AS $leasehold$
 DECLARE
     is_buried boolean;
 BEGIN
     PERFORM {schema}.check_push(queue, new_key, new_item, delay), {schema}.durable();
     INSERT INTO {schema}.item (key, space, item, priority, due, max_attempts)
-        SELECT new_key, queue, new_item, try_push.priority, clock_timestamp() + delay, try_push.max_attempts
-            WHERE NOT EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = queue COLLATE "C" AND f.key = new_key COLLATE "C")
+        SELECT new_key, queue, new_item, try_push.priority, clock_timestamp() + delay, {schema}.stored_limit(try_push.max_attempts)
+            -- A pending rerun is an unfinished item, and a removal is not.
+            WHERE (
+                SELECT {schema}.cancel_removal(f.space, f.key, f.due)
+                    FROM {schema}.follow_up f WHERE f.space = queue COLLATE "C" AND f.key = new_key COLLATE "C"
+            ) IS NOT FALSE
         ON CONFLICT (key, space) DO NOTHING;
     IF FOUND THEN
         PERFORM {schema}.wake(queue);
@@ -197,10 +252,10 @@ END
 $leasehold$;
 
 -- Returns whether `try_push` has added the item. A dead letter causes a warning: an error would abort the caller's
--- transaction, and clients of revision 10 cannot read a NULL.
+-- transaction.
 CREATE OR REPLACE FUNCTION {schema}.push(
     queue text, new_key text, new_item text,
-    delay interval DEFAULT '0', priority int DEFAULT 0, max_attempts int DEFAULT 20
+    delay interval DEFAULT '0', priority int DEFAULT 0, max_attempts int DEFAULT NULL
 ) RETURNS boolean LANGUAGE plpgsql AS $leasehold$
 DECLARE
     answer text := {schema}.try_push(queue, new_key, new_item, delay, priority, max_attempts);
@@ -214,6 +269,22 @@ BEGIN
 END
 $leasehold$;
 
+-- Deletes an item that waits for a repeat, and its removal. If the item is gone or buried, deletes only the removal.
+-- The caller has locked the removal.
+CREATE OR REPLACE FUNCTION {schema}.apply_removal(queue text, of_key text) RETURNS void LANGUAGE plpgsql AS $leasehold$
+BEGIN
+    -- No worker claims such an item, so this locks no row of theirs.
+    DELETE FROM {schema}.item i WHERE i.ctid = (
+        SELECT o.ctid FROM {schema}.item o
+            WHERE o.key = ANY (ARRAY[of_key]) AND o.space = queue AND o.holder IS NULL AND o.token IS NOT NULL
+            ORDER BY o.key FOR UPDATE SKIP LOCKED);
+    -- During a restore, an item that is missing may only be late.
+    DELETE FROM {schema}.follow_up f WHERE f.space = queue AND f.key = of_key AND {item_has_key} AND (
+        SELECT i.due < 'infinity' FROM {schema}.item i WHERE i.key = ANY (ARRAY[of_key]) AND i.space = queue ORDER BY i.key
+    ) IS NOT TRUE;
+END
+$leasehold$;
+
 -- Replaces an item with its follow-up, unless the item is claimed or either row is locked.
 CREATE OR REPLACE FUNCTION {schema}.promote(queue text, of_key text) RETURNS void
 LANGUAGE plpgsql {by_index} AS $leasehold$
@@ -223,6 +294,9 @@ DECLARE
 BEGIN
     SELECT f.* INTO later FROM {schema}.follow_up f WHERE f.space = queue AND f.key = of_key FOR UPDATE SKIP LOCKED;
     IF NOT FOUND THEN
+        RETURN;
+    ELSIF later.due = 'infinity' THEN
+        PERFORM {schema}.apply_removal(queue, of_key);
         RETURN;
     END IF;
     BEGIN
@@ -234,7 +308,7 @@ BEGIN
         END IF;
         UPDATE {schema}.item i SET
             item = later.item, priority = later.priority, max_attempts = later.max_attempts,
-            attempts = 0, last_error = NULL, claim = NULL,
+            attempts = 0, last_error = NULL, claim = NULL, holder = '',
             -- A ready item keeps its place, or frequent updates would starve it.
             due = CASE WHEN i.priority = later.priority AND later.due <= clock_timestamp()
                 THEN least(i.due, later.due) ELSE later.due END
@@ -248,7 +322,12 @@ BEGIN
             ) IS NULL ON CONFLICT (key, space) DO NOTHING;
     END;
     IF FOUND THEN
-        DELETE FROM {schema}.follow_up f WHERE f.space = queue AND f.key = of_key;
+        DELETE FROM {schema}.follow_up f WHERE f.space = queue AND f.key = of_key AND NOT EXISTS (
+            SELECT FROM {schema}.pending_removal r WHERE r.space = queue AND r.key = of_key AND r.due = later.due);
+        IF NOT FOUND THEN
+            -- The key was removed after this rerun, which therefore runs but does not repeat.
+            UPDATE {schema}.follow_up f SET item = '', due = 'infinity' WHERE f.space = queue AND f.key = of_key;
+        END IF;
         PERFORM {schema}.wake(queue);
     END IF;
 END
@@ -257,7 +336,7 @@ $leasehold$;
 -- Adds an item or replaces the one with this key. If that is claimed, it is replaced when the claim ends. Returns true.
 CREATE OR REPLACE FUNCTION {schema}.rerun(
     queue text, new_key text, new_item text,
-    delay interval DEFAULT '0', priority int DEFAULT 0, max_attempts int DEFAULT 20
+    delay interval DEFAULT '0', priority int DEFAULT 0, max_attempts int DEFAULT NULL
 ) RETURNS boolean LANGUAGE plpgsql {by_index} AS $leasehold$
 DECLARE
     follow_up_place tid;
@@ -267,7 +346,7 @@ DECLARE
 BEGIN
     PERFORM {schema}.check_push(queue, new_key, new_item, delay), {schema}.durable() WHERE {item_has_key};
     INSERT INTO {schema}.follow_up AS f (space, key, item, priority, due, max_attempts)
-        VALUES (queue, new_key, new_item, rerun.priority, clock_timestamp() + delay, rerun.max_attempts)
+        VALUES (queue, new_key, new_item, rerun.priority, clock_timestamp() + delay, {schema}.stored_limit(rerun.max_attempts))
         ON CONFLICT (space, key) DO UPDATE SET
             item = excluded.item, priority = excluded.priority, due = excluded.due, max_attempts = excluded.max_attempts
         RETURNING f.ctid INTO follow_up_place;
@@ -281,10 +360,10 @@ BEGIN
             users_timeout := current_setting('lock_timeout');
             PERFORM set_config('lock_timeout', '10ms', true);
             INSERT INTO {schema}.item AS i (key, space, item, priority, due, max_attempts)
-                VALUES (new_key, queue, new_item, rerun.priority, clock_timestamp() + delay, rerun.max_attempts)
+                VALUES (new_key, queue, new_item, rerun.priority, clock_timestamp() + delay, {schema}.stored_limit(rerun.max_attempts))
                 ON CONFLICT (key, space) DO UPDATE SET
                     item = excluded.item, priority = excluded.priority, max_attempts = excluded.max_attempts,
-                    attempts = 0, last_error = NULL, claim = NULL,
+                    attempts = 0, last_error = NULL, claim = NULL, holder = '',
                     due = CASE WHEN i.priority = excluded.priority AND excluded.due <= clock_timestamp()
                         THEN least(i.due, excluded.due) ELSE excluded.due END
                     WHERE i.claim IS NULL OR i.due <= clock_timestamp()
@@ -321,7 +400,7 @@ BEGIN
 END
 $leasehold$;
 
--- Applies the refunds and promotes the follow-ups whose claims have ended. There is at most one follow-up for each claim.
+-- Applies the refunds and promotes the follow-ups whose claims have ended, and the removals that are due.
 CREATE OR REPLACE FUNCTION {schema}.settle(queue text) RETURNS void
 LANGUAGE plpgsql {by_index} SET lock_timeout = '10ms' AS $leasehold$
 DECLARE
@@ -354,12 +433,13 @@ BEGIN
         DELETE FROM {schema}.pending_refund r WHERE r.space = queue AND r.token = owed.token AND r.claim = owed.claim;
     END LOOP;
     FOR later IN
-        SELECT c.key, c.is_claimed IS NOT NULL AS has_item FROM (
+        SELECT c.key, c.must_wait IS NOT NULL AS has_item FROM (
             SELECT f.key, (
-                SELECT i.claim IS NOT NULL AND i.due > clock_timestamp() FROM {schema}.item i
-                    WHERE i.key = ANY (ARRAY[f.key]) AND i.space = f.space ORDER BY i.key
-            ) AS is_claimed FROM {schema}.follow_up f WHERE f.space = queue OFFSET 0
-        ) c WHERE c.is_claimed IS NOT TRUE LIMIT 1000
+                SELECT CASE WHEN f.due < 'infinity' THEN i.claim IS NOT NULL AND i.due > clock_timestamp()
+                        ELSE i.due < 'infinity' AND (i.holder IS NOT NULL OR i.token IS NULL) END
+                    FROM {schema}.item i WHERE i.key = ANY (ARRAY[f.key]) AND i.space = f.space ORDER BY i.key
+            ) AS must_wait FROM {schema}.follow_up f WHERE f.space = queue OFFSET 0
+        ) c WHERE c.must_wait IS NOT TRUE LIMIT 1000
     LOOP
         -- Only an insertion can wait. The statement also carries renewals, so the waits must not add up.
         CONTINUE WHEN timeouts >= 10 AND NOT later.has_item;
@@ -378,25 +458,8 @@ CREATE OR REPLACE FUNCTION {schema}.finish(of_key text, of_token bigint) RETURNS
 LANGUAGE plpgsql {by_index} AS $leasehold$
 DECLARE
     of_claim uuid := nullif(current_setting('leasehold.claim', true), '');
-    place tid;
 BEGIN
-    IF current_setting('transaction_isolation') <> 'read committed' THEN
-        BEGIN
-            SELECT i.ctid INTO place FROM {schema}.item i
-                WHERE i.claim = of_claim AND (i.key = of_key COLLATE "C" AND i.token = of_token) IS TRUE FOR UPDATE;
-            IF NOT FOUND THEN
-                SELECT i.ctid INTO place FROM {schema}.item i WHERE i.key = of_key COLLATE "C" AND i.token = of_token FOR UPDATE;
-            END IF;
-        EXCEPTION WHEN serialization_failure THEN
-            RAISE serialization_failure USING MESSAGE = 'the claim was renewed or ended after this transaction took '
-                || 'its snapshot: retry, and call finish_in (in SQL, finish) first in the transaction';
-        END;
-    END IF;
     PERFORM {schema}.guard(of_key, of_token), {schema}.durable();
-    IF place IS NOT NULL THEN
-        DELETE FROM {schema}.item i WHERE i.ctid = place;
-        RETURN;
-    END IF;
     -- The key alone leads to its items in all queues.
     IF of_claim IS NOT NULL THEN
         DELETE FROM {schema}.item i WHERE i.claim = of_claim AND (i.key = of_key COLLATE "C" AND i.token = of_token) IS TRUE;
@@ -446,6 +509,7 @@ $leasehold$;
 
 -- Returns whether a batch ends without an item: it has the default limit, and waits for its seventh attempt or a later one.
 -- With the default backoff, six attempts outlast an outage of 30 s, and all twenty take hours.
+-- A batch still waits for such an item if it has a `deferral`, which the caller checks.
 CREATE OR REPLACE FUNCTION {schema}.keeps_failing(claim uuid, due timestamptz, attempts int, max_attempts int, at timestamptz)
 RETURNS boolean LANGUAGE sql IMMUTABLE AS
     $leasehold$ SELECT claim IS NULL AND due > at AND attempts >= 6 AND max_attempts = 20 $leasehold$;
@@ -454,7 +518,8 @@ RETURNS boolean LANGUAGE sql IMMUTABLE AS
 -- A logical subscriber gets these changes from its publisher. A duplicate key would stop the replication.
 -- No worker hears of these burials, so each raises the warning LH003, which the client logs.
 -- The search is left to the planner: the best index depends on whether there are more claims or more items of this queue.
-CREATE OR REPLACE FUNCTION {schema}.bury_lost(of_space text) RETURNS void LANGUAGE plpgsql AS $leasehold$
+CREATE OR REPLACE FUNCTION {schema}.bury_lost(of_space text) RETURNS void
+LANGUAGE plpgsql SET client_min_messages = warning AS $leasehold$
 DECLARE
     users_seqscan text := current_setting('enable_seqscan');
     job record;
@@ -466,7 +531,7 @@ BEGIN
     FOR job IN
         SELECT i.ctid AS place, i.claim, i.key, i.attempts, i.token, {schema}.lost(i.holder) AS error FROM {schema}.item i
             WHERE i.claim IS NOT NULL AND i.space = of_space AND i.due <= clock_timestamp()
-                AND CASE WHEN i.attempts >= i.max_attempts THEN NOT {schema}.is_batched(i.claim) AND (
+                AND CASE WHEN i.attempts >= {attempt_limit} THEN NOT {schema}.is_batched(i.claim) AND (
                     -- `settle` may have skipped its refund.
                     SELECT r.claim FROM {schema}.pending_refund r WHERE r.space = i.space AND r.token = i.token LIMIT 1
                 ) IS NULL END
@@ -495,21 +560,26 @@ BEGIN
 END
 $leasehold$;
 
--- Counts the items of a queue, and returns for how long the oldest of the ready ones has been ready, in microseconds.
+-- Counts the items of a queue, and returns the age of the oldest that is ready or deferred, in microseconds.
 CREATE OR REPLACE FUNCTION {schema}.figures(
     of_space text, OUT ready bigint, OUT claimed bigint, OUT delayed bigint, OUT buried bigint, OUT oldest_us bigint
 ) LANGUAGE plpgsql AS $leasehold$
 DECLARE
     at timestamptz;
+    ready_since timestamptz;
+    deferred_since timestamptz;
 BEGIN
     PERFORM {schema}.bury_lost(of_space COLLATE "C");
     at := clock_timestamp();
     SELECT count(*) FILTER (WHERE i.due <= at), count(*) FILTER (WHERE i.due > at AND i.claim IS NOT NULL),
         count(*) FILTER (WHERE i.due > at AND i.claim IS NULL AND i.due < 'infinity'),
         count(*) FILTER (WHERE i.due = 'infinity'),
-        (extract(epoch FROM at - min(i.due) FILTER (WHERE i.due <= at)) * 1000000)::bigint
-        INTO ready, claimed, delayed, buried, oldest_us
+        min(i.due) FILTER (WHERE i.due <= at)
+        INTO ready, claimed, delayed, buried, ready_since
         FROM {schema}.item i WHERE i.space = of_space COLLATE "C";
+    SELECT min(d.since) INTO deferred_since FROM {schema}.deferral d WHERE d.space = of_space COLLATE "C" AND d.due = (
+        SELECT i.due FROM {schema}.item i WHERE i.key = ANY (ARRAY[d.key]) AND i.space = d.space ORDER BY i.key);
+    oldest_us := extract(epoch FROM at - least(ready_since, deferred_since)) * 1000000;
 END
 $leasehold$;
 
@@ -543,6 +613,7 @@ CREATE OR REPLACE FUNCTION {schema}.buried(
 $leasehold$;
 
 -- Removes an item that no worker has, and its follow-up. Returns the later of the two.
+-- If a worker has the item, leaves a removal and returns NULL.
 CREATE OR REPLACE FUNCTION {schema}.remove(queue text, of_key text) RETURNS text
 LANGUAGE plpgsql {by_index} AS $leasehold$
 DECLARE
@@ -550,6 +621,8 @@ DECLARE
     follow_up_place tid;
     removed text;
     later text;
+    is_claimed boolean;
+    follow_up_due timestamptz;
 BEGIN
     PERFORM {schema}.durable();
     -- The common case: the item is not locked, and has no follow-up.
@@ -568,12 +641,19 @@ BEGIN
         -- The rollback has unlocked an item that was claimed just now.
     END;
     FOR attempt IN 1..1000 LOOP
+        SELECT (
+            SELECT i.claim IS NOT NULL AND i.due > clock_timestamp() FROM {schema}.item i
+                WHERE i.key = ANY (ARRAY[of_key COLLATE "C"]) AND i.space = queue COLLATE "C" ORDER BY i.key
+        ), (SELECT f.due FROM {schema}.follow_up f WHERE f.space = queue COLLATE "C" AND f.key = of_key COLLATE "C")
+            INTO is_claimed, follow_up_due;
+        IF is_claimed AND follow_up_due IS NULL THEN
+            INSERT INTO {schema}.follow_up (space, key, item, priority, due, max_attempts)
+                VALUES (queue, of_key, '', 0, 'infinity', 0) ON CONFLICT (space, key) DO NOTHING;
+        ELSIF is_claimed AND follow_up_due < 'infinity' THEN
+            INSERT INTO {schema}.pending_removal VALUES (queue, of_key, follow_up_due) ON CONFLICT (space, key, due) DO NOTHING;
+        END IF;
         -- Go on while there is an item that no worker has, or only a follow-up.
-        IF NOT coalesce(
-            (SELECT i.claim IS NULL OR i.due <= clock_timestamp() FROM {schema}.item i
-                WHERE i.key = ANY (ARRAY[of_key COLLATE "C"]) AND i.space = queue COLLATE "C" ORDER BY i.key),
-            EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = queue COLLATE "C" AND f.key = of_key COLLATE "C")
-        ) THEN
+        IF coalesce(is_claimed, follow_up_due IS NULL) THEN
             RETURN NULL;
         END IF;
         BEGIN
@@ -603,7 +683,8 @@ BEGIN
                 RAISE SQLSTATE 'LH000';
             END IF;
             -- 4. Delete both. A user's trigger may keep a row or add one, so the check comes first.
-            DELETE FROM {schema}.follow_up f WHERE f.ctid = follow_up_place RETURNING f.item INTO later;
+            DELETE FROM {schema}.follow_up f WHERE f.ctid = follow_up_place
+                RETURNING CASE WHEN f.due < 'infinity' THEN f.item END INTO later;
             DELETE FROM {schema}.item i WHERE i.ctid = item_place RETURNING i.item INTO removed;
             RETURN {schema}.readable(coalesce(later, removed));
         EXCEPTION WHEN SQLSTATE 'LH000' THEN
@@ -624,7 +705,9 @@ DECLARE
 BEGIN
     PERFORM {schema}.durable();
     PERFORM {schema}.promote(queue COLLATE "C", of_key);
-    IF EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = queue COLLATE "C" AND f.key = of_key COLLATE "C") THEN
+    IF EXISTS (
+        SELECT FROM {schema}.follow_up f WHERE f.space = queue COLLATE "C" AND f.key = of_key COLLATE "C" AND f.due < 'infinity'
+    ) THEN
         -- The item is claimed, or the follow-up is about to replace it.
         RETURN false;
     END IF;
@@ -647,7 +730,7 @@ BEGIN
             -- An item that was lost in its last attempt is buried, even if `bury_lost` has not marked it yet.
             SELECT i.ctid INTO place FROM {schema}.item i
                 WHERE i.key = ANY (ARRAY[of_key COLLATE "C"]) AND i.space = queue COLLATE "C" AND CASE
-                    WHEN i.claim IS NOT NULL AND i.due <= clock_timestamp() AND i.attempts - i.max_attempts >= (
+                    WHEN i.claim IS NOT NULL AND i.due <= clock_timestamp() AND i.attempts - {attempt_limit} >= (
                         SELECT count(*) FROM {schema}.pending_refund r WHERE r.space = i.space AND r.token = i.token
                     ) THEN NOT {schema}.is_batched(i.claim)
                 END ORDER BY i.key FOR UPDATE SKIP LOCKED;

@@ -3,7 +3,6 @@
 use std::net::TcpListener;
 use std::time::Duration;
 
-use leasehold::AcquireError;
 use leasehold_postgres::{ConnectError, connect};
 
 use crate::support::{PASSWORD, server, url};
@@ -101,13 +100,4 @@ fn a_server_without_tls_and_a_wrong_password_are_different_errors() {
     let refused = error(&url.replace("s3cret", "wrong"));
     assert!(matches!(refused, ConnectError::Refused { .. }), "{refused}");
     assert!(refused.to_string().contains("password authentication failed"), "{refused}");
-}
-
-#[test]
-fn a_request_says_why_it_fails_if_the_tables_are_gone() {
-    let leases = connect(&server().url()).schema("dropped").migrate().wait().unwrap();
-    execute("DROP SCHEMA dropped CASCADE");
-    let failed = leases.holder("ann", PROMISE).acquire("a").wait().unwrap_err();
-    let AcquireError::Failed(reason) = &failed else { panic!("{failed:?}") };
-    assert!(reason.contains("dropped"), "{reason}");
 }

@@ -39,6 +39,7 @@ mod races;
 mod reads;
 mod removals;
 mod reruns;
+mod restores;
 mod rolling;
 mod session;
 mod sharing;

@@ -61,7 +61,9 @@ async fn scripts_have_the_same_results_at_every_isolation_level() {
         let script: Vec<_> = (1..=80).map(|step| random_transaction(&mut random, step)).collect();
         let mut expected = Vec::new();
         for level in ISOLATION_LEVELS {
-            session.run("TRUNCATE item, follow_up, lapsed_claim, pending_refund").await;
+            session
+                .run("TRUNCATE item, follow_up, lapsed_claim, pending_refund, pending_removal")
+                .await;
             for (step, transaction) in script.iter().enumerate() {
                 let transaction = transaction.replace("{level}", level);
                 let result = session.column(&transaction).await;

@@ -9,19 +9,16 @@
 
 use std::collections::BTreeMap;
 use std::mem;
-use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
 use leasehold::claims::NextError;
-use leasehold::runner::backend::Report;
-use log::Level;
 
 use super::loops::{Kind, Loops, WorkerLoop};
 use crate::claims::item::Item;
+use crate::claims::reporter::Reporter;
 use crate::driver::exit::Unconfirmed;
-use crate::logging::log_at;
 
 /// How long an orphan keeps its items at first.
 const GRACE: Duration = Duration::from_millis(50);
@@ -55,23 +52,6 @@ pub(crate) enum Withdrawal {
     Dropped,
     /// It has timed out, or its worker may no longer claim.
     Failed,
-}
-
-/// Reports the items that are buried instead of delivered to a worker: in the log, and to its runner if it has one.
-#[derive(Clone, Default)]
-pub(crate) struct Reporter(Arc<OnceLock<AssertUnwindSafe<Report<String>>>>);
-
-impl Reporter {
-    pub(crate) fn attach(&self, report: Report<String>) {
-        self.0.get_or_init(|| AssertUnwindSafe(report));
-    }
-
-    pub(crate) fn burial(&self, space: &str, key: &str, attempt: u32, reason: &str) {
-        log_at!(Level::Warn, "queue {space:?} buries job {key:?}: {reason}");
-        if let Some(AssertUnwindSafe(report)) = self.0.get() {
-            report(key.into(), attempt, reason.into());
-        }
-    }
 }
 
 struct Ask {

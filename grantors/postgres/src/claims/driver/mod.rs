@@ -22,7 +22,7 @@ mod run;
 mod turns;
 mod updates;
 
-pub(super) use asks::{Reporter, Wish, Withdrawal};
+pub(super) use asks::{Wish, Withdrawal};
 pub(super) use calls::{Caller, Change, Operation, Statement, Value, borrowed};
 pub(super) use handle::{Handle, ItemGrantor, Step};
 pub(super) use loops::WorkerLoop;

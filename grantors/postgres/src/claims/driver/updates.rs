@@ -139,9 +139,12 @@ impl Updates {
             }
             let mut update = self.pending.remove(&slot).expect("just found");
             match update.outcome() {
-                Some(Outcome::Failed(_, error) | Outcome::Buried(error)) => {
-                    bytes = bytes.saturating_sub(error.len());
-                }
+                Some(
+                    Outcome::Failed(_, error)
+                    | Outcome::Postponed(_, error)
+                    | Outcome::Buried(error),
+                ) => bytes = bytes.saturating_sub(error.len()),
+                Some(Outcome::Deferred(_, item)) => bytes = bytes.saturating_sub(item.reason.len()),
                 Some(Outcome::Dropped) => update.backoff = self.backoff(update.item.key()),
                 _ => {}
             }
@@ -167,7 +170,8 @@ impl Updates {
     /// Counts an outcome that the database has applied.
     pub(super) fn record(&mut self, key: &str, outcome: &Outcome, is_buried: bool) {
         match outcome {
-            Outcome::Restored | Outcome::Deferred(_) => return,
+            Outcome::Restored => return,
+            Outcome::Deferred(..) if !is_buried => return,
             Outcome::Dropped => {
                 if self.drops.len() == self.drops.capacity() {
                     self.drops.retain(|_, (_, last)| last.elapsed() < DROP_MEMORY);
@@ -178,7 +182,9 @@ impl Updates {
                 return;
             }
             Outcome::Finished | Outcome::Repeated(_) => self.metrics.finished += 1,
-            Outcome::Failed(..) | Outcome::Lost(..) if !is_buried => self.metrics.retries += 1,
+            Outcome::Failed(..) | Outcome::Postponed(..) | Outcome::Lost(..) if !is_buried => {
+                self.metrics.retries += 1;
+            }
             _ => self.metrics.dead_letters += 1,
         }
         self.forget_drops(key);

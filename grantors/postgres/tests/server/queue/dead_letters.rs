@@ -33,6 +33,7 @@ async fn a_burial_is_printed_if_a_count_finds_the_crashed_job_first() {
     let crashed = "SELECT push('', 'crashed', '', max_attempts => 1);
         UPDATE item SET claim = md5('')::uuid, holder = 'bob', attempts = 1";
     session.run(crashed).await;
+    session.run("ALTER DATABASE counted_burials SET client_min_messages = error").await;
     let test = "dead_letters::a_burial_is_printed_if_a_count_finds_the_crashed_job_first";
     let log = run_program(test, "counted_burials");
     assert!(log.contains("job 'crashed' of queue '' was buried after attempt 1"), "{log}");

@@ -13,3 +13,8 @@ type Claims = leasehold::claims::Claims<String, u32>;
 fn open(attempts: u32) -> (Claims, PushOptions) {
     (Claims::new().max_attempts(attempts), PushOptions::new())
 }
+
+/// Returns an empty queue whose items have the default attempts.
+fn open_default() -> Claims {
+    Claims::new()
+}

@@ -19,4 +19,5 @@ mod reports;
 mod secrets;
 mod serializable;
 mod single;
+mod stored;
 mod transactions;

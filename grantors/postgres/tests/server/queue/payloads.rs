@@ -61,7 +61,7 @@ async fn values_at_the_limits_are_kept_and_larger_ones_rejected() {
     assert!(job.key() == key && *job.item() == item);
     job.bury("€".repeat(30_000)).await.unwrap();
     let error = jobs.buried().await.unwrap().remove(0).last_error.unwrap();
-    assert!(error == "€".repeat(21_844) + "...");
+    assert!(error == "€".repeat(21_845));
 
     me.next().await.unwrap().retry_in(Duration::from_secs(730 * 86_400), "later").await.unwrap();
     jobs.push_with("latest", "", after(366_000)).await.unwrap();

@@ -17,6 +17,11 @@ fn open(attempts: u32) -> (Claims, PushOptions) {
     (jobs.claims().wait().unwrap().json(), PushOptions::new().max_attempts(attempts))
 }
 
+/// Returns an empty queue whose items have the default attempts, unless their options set a limit.
+fn open_default() -> Claims {
+    open(1).0
+}
+
 fn reply<T>(reply: Reply<T>) -> T {
     reply.wait()
 }

@@ -1,6 +1,7 @@
 //! What both queues must do alike. The parent module supplies the queue.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
@@ -9,7 +10,7 @@ use leasehold::claims::NextError;
 use leasehold::metrics::Format;
 use leasehold::runner::{Job, Permanent, RetryIn};
 
-use super::{Claims, PushOptions, open, query, reply};
+use super::{Claims, PushOptions, open, open_default, query, reply};
 use crate::support::{DEADLINE, LONG, eventually};
 
 const NOW: Duration = Duration::ZERO;
@@ -424,4 +425,179 @@ fn a_periodic_handler_loses_no_update() {
     let mut items = [(); 2].map(|()| published.recv_timeout(DEADLINE).unwrap());
     items.sort_unstable();
     assert_eq!(items, [1, 2]);
+}
+
+#[test]
+fn a_throttled_batch_uses_no_attempts() {
+    let jobs = open_default();
+    push(&jobs, PushOptions::new(), 0..40);
+    let runs: [AtomicU32; 40] = std::array::from_fn(|_| AtomicU32::new(0));
+    let runner = jobs.runner("ann", LONG).concurrency(8).until_empty().on_failure(|_| ());
+    let running = runner.spawn_threads(move |job: Job<u32>| {
+        // Relaxed: a job's runs follow each other.
+        match runs[*job.item() as usize].fetch_add(1, Ordering::Relaxed) {
+            0..25 => Err(RetryIn::new(Duration::from_millis(1), "throttled")),
+            _ if (job.attempt(), job.last_error()) == (1, Some("throttled")) => Ok(()),
+            _ => Err(RetryIn::new(NOW, Permanent::new("it has used an attempt"))),
+        }
+    });
+    let summary = running.unwrap().wait().unwrap();
+    assert_eq!((summary.finished, summary.failed), (40, 1_000));
+    assert_eq!(query(jobs.metrics()).retries, 1_000);
+}
+
+#[test]
+fn a_postponement_counts_without_a_delay_or_with_a_limit() {
+    let (limited, limit) = open(20);
+    for (jobs, options, delay) in
+        [(open_default(), PushOptions::new(), NOW), (limited, limit, Duration::from_millis(1))]
+    {
+        push(&jobs, options, [1]);
+        let me = jobs.worker("ann", LONG);
+        for attempt in 1..=20 {
+            let job = me.next().timeout(DEADLINE).wait().unwrap();
+            assert_eq!(job.attempt(), attempt);
+            reply(job.postpone(delay, "busy")).unwrap();
+        }
+        assert_eq!(query(jobs.stats()).buried, 1);
+    }
+}
+
+#[test]
+fn a_batch_waits_for_a_postponed_job_that_has_failed_six_times() {
+    let jobs = open_default();
+    push(&jobs, PushOptions::new(), [1]);
+    let me = jobs.worker("ann", LONG);
+    let next = || me.next().until_empty().timeout(NOW).wait();
+    for _ in 0..6 {
+        reply(next().unwrap().retry_in(NOW, "down")).unwrap();
+    }
+    reply(next().unwrap().postpone(LONG, "busy")).unwrap();
+    assert_eq!(next().unwrap_err(), NextError::TimedOut);
+}
+
+#[test]
+fn a_job_that_is_dropped_or_postponed_keeps_its_age() {
+    let jobs = open_default();
+    push(&jobs, PushOptions::new(), [1]);
+    sleep(SHORT * 20);
+    let me = jobs.worker("ann", LONG);
+    for _ in 0..6 {
+        drop(me.next().timeout(DEADLINE).wait().unwrap());
+    }
+    reply(me.next().timeout(DEADLINE).wait().unwrap().postpone(LONG, "busy")).unwrap();
+    let stats = query(jobs.stats());
+    assert!(stats.delayed == 1 && stats.oldest >= Some(SHORT * 19), "{stats:?}");
+}
+
+#[tokio::test]
+async fn a_periodic_job_that_keeps_failing_repeats_unless_it_has_a_limit() {
+    let (limited, limit) = open(20);
+    // The period is longer than each backoff, shorter than the second, and longer again.
+    for (jobs, options, period, failures, delayed) in [
+        (open_default(), PushOptions::new(), LONG, 20, 1),
+        (open_default(), PushOptions::new(), Duration::from_millis(1), 45, 0),
+        (limited, limit, LONG, 20, 0),
+    ] {
+        push(&jobs, options, [1]);
+        let longest = if period == LONG { Duration::from_millis(2) } else { LONG };
+        let runner = jobs.runner("ann", LONG).backoff(Duration::from_millis(1)..=longest);
+        let runs = AtomicU32::new(0);
+        let running = runner.on_failure(|_| ()).spawn_threads(move |job: Job<u32>| {
+            // Relaxed: a job's runs follow each other.
+            if runs.fetch_add(1, Ordering::Relaxed) == 45 {
+                return Ok(());
+            }
+            job.repeat_in(period);
+            Err("down")
+        });
+        eventually("the last run", async || {
+            let metrics = query(jobs.metrics());
+            metrics.retries + metrics.dead_letters == failures
+                && metrics.ready + metrics.claimed == 0
+                && (period == LONG || metrics.finished == 1)
+        })
+        .await;
+        assert_eq!(running.unwrap().shutdown(LONG).await.unwrap().failed, failures);
+        let metrics = query(jobs.metrics());
+        assert_eq!(metrics.delayed, delayed);
+        assert_eq!(metrics.buried, u64::from(period == LONG) - delayed);
+    }
+}
+
+#[test]
+fn a_periodic_job_that_hangs_gives_its_run_up() {
+    let jobs = open_default();
+    push(&jobs, PushOptions::new(), [1]);
+    let (ran, runs) = std::sync::mpsc::channel();
+    let runner = jobs.runner("ann", SHORT * 30).backoff(LONG..=LONG).on_failure(|_| ());
+    let _running = runner.spawn_threads(move |job: Job<u32>| {
+        job.repeat_in(NOW);
+        ran.send((job.attempt(), job.last_error().is_some()))?;
+        while job.check().is_ok() {
+            sleep(SHORT);
+        }
+        Ok::<(), std::sync::mpsc::SendError<_>>(())
+    });
+    assert_eq!([(); 2].map(|()| runs.recv_timeout(DEADLINE).unwrap()), [(1, false), (1, true)]);
+}
+
+#[test]
+fn a_job_that_is_removed_during_a_run_repeats_only_if_it_is_pushed_again() {
+    let jobs = open_default();
+    let me = jobs.worker("ann", LONG);
+    let next = || me.next().until_empty().timeout(NOW).wait();
+    for pushes_again in [false, true] {
+        push(&jobs, PushOptions::new(), [1]);
+        let job = next().unwrap();
+        assert!(query(jobs.remove("1")).is_none());
+        // Its retries go on.
+        reply(job.retry_in(NOW, "down")).unwrap();
+        let job = next().unwrap();
+        if pushes_again {
+            assert!(reply(jobs.push("1", 2)).is_err());
+        }
+        reply(job.repeat_in(NOW)).unwrap();
+        match next() {
+            Ok(job) => assert!(pushes_again && *job.item() == 1),
+            Err(error) => assert!(!pushes_again && error == NextError::Empty),
+        }
+    }
+}
+
+#[test]
+fn a_rerun_that_was_pending_at_a_removal_runs_but_does_not_repeat() {
+    let rerun = PushOptions::new().rerun();
+    for later_push in [None, Some(PushOptions::new()), Some(rerun)] {
+        let jobs = open_default();
+        let me = jobs.worker("ann", LONG);
+        let next = || me.next().until_empty().timeout(NOW).wait();
+        push(&jobs, PushOptions::new(), [1]);
+        let job = next().unwrap();
+        reply(jobs.push_with("1", 2, rerun)).unwrap();
+        assert!(query(jobs.remove("1")).is_none());
+        if let Some(options) = later_push {
+            assert_eq!(reply(jobs.push_with("1", 2, options)).is_ok(), options == rerun);
+        }
+        reply(job.repeat_in(LONG)).unwrap();
+        let job = next().unwrap();
+        assert_eq!(*job.item(), 2);
+        reply(job.repeat_in(NOW)).unwrap();
+        assert_eq!(next().is_ok(), later_push.is_some(), "{later_push:?}");
+    }
+}
+
+#[test]
+fn a_periodic_job_repeats_while_only_its_runner_is_left() {
+    let jobs = open_default();
+    push(&jobs, PushOptions::new(), [1]);
+    let (ran, runs) = std::sync::mpsc::channel();
+    let _running = jobs.runner("ann", LONG).spawn_threads(move |job: Job<u32>| {
+        job.repeat_in(SHORT);
+        ran.send(())
+    });
+    drop(jobs);
+    for _ in 0..5 {
+        runs.recv_timeout(DEADLINE).unwrap();
+    }
 }

@@ -18,7 +18,7 @@ const MAX_ROWS: i64 = 200;
 const MAX_PAGES: i64 = 40;
 
 const TABLES: &str = "lease, lease_value, waiter, lease_request, lease_slot_request, item, idle, follow_up, \
-    lapsed_claim, pending_refund";
+    lapsed_claim, pending_refund, pending_removal, deferral";
 
 /// What the planner knows when the unrelated rows arrive.
 #[derive(Clone, Copy, Debug, PartialEq)]
