@@ -10,6 +10,7 @@ use core::time::Duration;
 use super::connection::ScopeLink;
 use super::driver::Remote;
 use super::{gate, reserved};
+use crate::grantor::Timing;
 use crate::id::{HolderId, Token};
 use crate::idle::Storage;
 use crate::key::Key;
@@ -234,6 +235,10 @@ impl<K: Key, R: Key> RemoteControl<K> for RemoteBackend<K, R> {
 
     fn store_name(&self) -> Option<&str> {
         self.remote.grantor.store_name()
+    }
+
+    fn timing(&self) -> Timing {
+        self.remote.grantor.timing()
     }
 
     fn stored_key(&self, key: &K, role: Role) -> Option<String> {

@@ -1,11 +1,11 @@
-//! The constructors of remote `Leases`.
+//! The constructors of remote `Leases`, and their timing.
 
 use core::hash::BuildHasher;
 
 use super::backend::leases_state;
 use super::driver::Remote;
 use crate::clock::{BootClock, Clock};
-use crate::grantor::Grantor;
+use crate::grantor::{Grantor, Timing};
 use crate::key::Key;
 use crate::leases::api::leases::Leases;
 use crate::table::lease_table::LeaseTable;
@@ -52,5 +52,12 @@ impl<K: Key> Leases<K> {
     {
         let remote = Remote::on_table(table.engine().clone(), Box::new(grantor));
         Self::from_state(leases_state(remote))
+    }
+
+    /// Returns the timeouts of the [remote backend](Self::on), or `None` for in-process leases. The keys of a crashed
+    /// process stay held for up to its [promise](Timing::promise).
+    #[must_use]
+    pub fn timing(&self) -> Option<Timing> {
+        Some(self.state().remote()?.timing())
     }
 }

@@ -16,7 +16,7 @@ use core::time::Duration;
 use super::grant::{Grant, Keeper, Place};
 use super::holder::Tenure;
 use super::leases::LeasesState;
-use crate::grantor::Payload;
+use crate::grantor::{Payload, Timing};
 use crate::id::{HolderId, Token};
 use crate::key::Key;
 use crate::leases::common::error::{AcquireError, RevokeError, Unreachable};
@@ -239,6 +239,8 @@ pub(crate) trait RemoteControl<K: Key>: Send + Sync {
 
     /// Returns the name of the store that has the leases.
     fn store_name(&self) -> Option<&str>;
+
+    fn timing(&self) -> Timing;
 
     /// Returns the key under which a lease is stored, if that is not its own.
     fn stored_key(&self, key: &K, role: Role) -> Option<String>;
