@@ -14,7 +14,7 @@ use crate::error::{SendError, ShutdownError};
 use crate::failure::Failure;
 use crate::mailbox::Mailbox;
 use crate::mailbox::envelope::{Envelope, Kind};
-use crate::mailbox::inbox::StopOutcome;
+use crate::mailbox::inbox::StopResult;
 use crate::set::Set;
 use crate::stats::Stats;
 
@@ -67,8 +67,8 @@ impl<A: Actor> Actors<A> {
     /// Puts a one-way message into the key's mailbox at once, from any thread, and starts the actor if necessary. The reply
     /// is dropped.
     ///
-    /// If `start` fails, the message waits in order while that is retried with a backoff, for up to the
-    /// [idle timeout](crate::Builder::idle_timeout) or an hour. A message that is dropped then, or in a shutdown, is
+    /// If `start` fails, the message waits in order until that has been retried for an hour, or
+    /// [less in a full set](crate::Builder::idle_timeout). A message that is dropped then, or in a shutdown, is
     /// [reported](crate::FailureKind::MessagesDropped) with its key, and counted in [`Stats::lost_messages`].
     ///
     /// A [distributed](crate::Builder::distributed) set starts no actor for a one-way message.
@@ -96,12 +96,13 @@ impl<A: Actor> Actors<A> {
     ///
     /// # Errors
     ///
-    /// [`Failure`] if the instance failed instead. Its unread messages then go to a successor, which is not stopped.
+    /// [`Failure`] if the instance failed instead. Its unread messages then go to a successor, which is not stopped. So does
+    /// its timer, unless `on_stop` has begun.
     ///
     /// # Cancel safety
     ///
     /// Dropping the future does not withdraw the request.
-    #[expect(clippy::missing_panics_doc, reason = "every request gets an outcome")]
+    #[expect(clippy::missing_panics_doc, reason = "every request gets a result")]
     pub fn stop<Q: Hash + Eq + ?Sized>(
         &self,
         key: &Q,
@@ -110,30 +111,27 @@ impl<A: Actor> Actors<A> {
         A::Key: Borrow<Q>,
     {
         let requested = self.set.directory.get(key).and_then(|mailbox| {
-            let outcome = self.request_stop(&mailbox)?;
-            Some((mailbox.key.clone(), outcome))
+            let result = self.request_stop(&mailbox)?;
+            Some((mailbox.key.clone(), result))
         });
         async move {
-            let Some((key, outcome)) = requested else { return Ok(false) };
-            match outcome.await.expect("a mailbox settles all requests before its removal") {
-                StopOutcome::Stopped => Ok(true),
-                StopOutcome::NotStarted => Ok(false),
-                StopOutcome::Failed(fault) => Err(fault.with_key(key)),
-            }
+            let Some((key, result)) = requested else { return Ok(false) };
+            let result = result.await.expect("a mailbox settles all requests before its removal");
+            result.map_err(|failure| failure.with_key(key))
         }
     }
 
     /// Returns `None` if the mailbox has been removed.
-    fn request_stop(&self, mailbox: &Arc<Mailbox<A>>) -> Option<oneshot::Receiver<StopOutcome>> {
+    fn request_stop(&self, mailbox: &Arc<Mailbox<A>>) -> Option<oneshot::Receiver<StopResult>> {
         let mut state = mailbox.state.lock();
         if state.is_removed {
             return None;
         }
-        let outcome = state.inbox.request_stop();
+        let result = state.inbox.request_stop();
         let action = state.wake_urgently(&self.set.watchdog);
         drop(state);
         self.set.perform(mailbox, action);
-        Some(outcome)
+        Some(result)
     }
 
     /// Returns whether the key has an instance, including one that starts, stops or waits for a backoff.

@@ -45,7 +45,8 @@ impl<A: Actor> Actors<A> {
 impl<A: Actor> Builder<A> {
     /// Sets how long after the end of its last message an actor without a timer stops. Default: two minutes.
     ///
-    /// One-way messages wait this long for a `start` that fails, or an hour at most.
+    /// At [`max_actors`](Self::max_actors), a key without a timer also gives up its slot and its one-way messages once its
+    /// `start` has failed for this long.
     pub fn idle_timeout(mut self, time: Duration) -> Self {
         self.settings.idle_timeout = time.min(LONGEST);
         self
@@ -71,7 +72,7 @@ impl<A: Actor> Builder<A> {
 
     /// Sets a function that receives each failure, and each report of dropped one-way messages or of a dropped timer.
     /// Default: a warning through `tracing`, or on standard error if that has no subscriber and the instance was not
-    /// [cancelled](crate::FailureKind::Cancelled) while idle.
+    /// [cancelled](crate::FailureKind::Cancelled) while idle. A runtime that is dropped logs one line for the whole set.
     ///
     /// Both run in the span of the message that has caused the failure, if there is one. They must not block, as that
     /// stalls the task that detects the hangs of the whole set.
@@ -92,7 +93,8 @@ impl<A: Actor> Builder<A> {
     /// Shares the keys with other processes, so that each key runs in one at a time.
     ///
     /// A call for a key that runs here fails in the others with [`Elsewhere`](crate::CallError::Elsewhere) and this
-    /// `address`, so that they can forward it. Each process needs an address of its own.
+    /// `address`, so that they can forward it. Each process needs an address of its own. After a crash, calls wait for the
+    /// leases that this address has left, for up to the [promise](leasehold::grantor::Timing::promise).
     ///
     /// `leases` is a connection to a remote backend, which several sets can share. A key is stored as `scope/NAME/KEY`, with
     /// the name of the set (see [`Leases::scope`]). So give a set the same name in all processes, and each type its own.

@@ -25,14 +25,8 @@ pub struct Failure<K> {
     pub kind: FailureKind,
 }
 
-/// A [`Failure`] without its key. Failures are recorded under locks, where a key must not be cloned.
-#[derive(Clone)]
-pub(crate) struct Fault {
-    pub(crate) step: Step,
-    pub(crate) kind: FailureKind,
-}
-
-impl Fault {
+impl Failure<()> {
+    /// Adds the key. A failure is recorded without it, as a key must not be cloned under a lock.
     pub(crate) fn with_key<K>(self, key: K) -> Failure<K> {
         Failure { key, step: self.step, kind: self.kind }
     }

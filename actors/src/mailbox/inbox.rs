@@ -7,20 +7,13 @@ use tokio::sync::oneshot;
 
 use super::envelope::{Kind, SharedEnvelope};
 use crate::actor::Actor;
-use crate::failure::Fault;
+use crate::failure::Failure;
 
 /// An empty inbox keeps room for this many messages, and frees the rest after a burst.
 const SPARE_CAPACITY: usize = 16;
 
-/// How an instance has ended, for those who have asked it to stop.
-#[derive(Clone)]
-pub(crate) enum StopOutcome {
-    /// It has finished `on_stop`.
-    Stopped,
-    /// It has never started in this process.
-    NotStarted,
-    Failed(Fault),
-}
+/// What [`Actors::stop`](crate::Actors::stop) returns, without the key.
+pub(crate) type StopResult = Result<bool, Failure<()>>;
 
 pub(crate) struct Inbox<A: Actor> {
     /// The oldest message. Most inboxes never have a second, so this saves an allocation and a cache miss.
@@ -36,7 +29,7 @@ pub(crate) struct Inbox<A: Actor> {
 struct StopRequest {
     /// How many of the unread messages were sent before it.
     messages_ahead: usize,
-    outcome: oneshot::Sender<StopOutcome>,
+    result: oneshot::Sender<StopResult>,
 }
 
 impl<A: Actor> Inbox<A> {
@@ -119,9 +112,9 @@ impl<A: Actor> Inbox<A> {
     }
 
     /// Queues a request to stop behind the present messages.
-    pub(crate) fn request_stop(&mut self) -> oneshot::Receiver<StopOutcome> {
-        let (outcome, receiver) = oneshot::channel();
-        self.stop_requests.push(StopRequest { messages_ahead: self.len(), outcome });
+    pub(crate) fn request_stop(&mut self) -> oneshot::Receiver<StopResult> {
+        let (result, receiver) = oneshot::channel();
+        self.stop_requests.push(StopRequest { messages_ahead: self.len(), result });
         receiver
     }
 
@@ -134,19 +127,9 @@ impl<A: Actor> Inbox<A> {
         self.stop_requests.first().is_some_and(|request| request.messages_ahead == 0)
     }
 
-    /// Removes the requests to stop that are settled when an instance ends with `outcome`.
-    ///
-    /// All learn of a failure. Otherwise, a request with messages ahead of it waits for the successor.
-    pub(crate) fn settle_stop_requests(
-        &mut self,
-        outcome: &StopOutcome,
-    ) -> Vec<oneshot::Sender<StopOutcome>> {
-        let settled = match outcome {
-            StopOutcome::Failed(_) => self.stop_requests.len(),
-            StopOutcome::Stopped | StopOutcome::NotStarted => {
-                self.stop_requests.partition_point(|request| request.messages_ahead == 0)
-            }
-        };
-        self.stop_requests.drain(..settled).map(|request| request.outcome).collect()
+    /// Removes the requests to stop that have at most `ahead` messages ahead of them.
+    pub(crate) fn take_stop_requests(&mut self, ahead: usize) -> Vec<oneshot::Sender<StopResult>> {
+        let count = self.stop_requests.partition_point(|request| request.messages_ahead <= ahead);
+        self.stop_requests.drain(..count).map(|request| request.result).collect()
     }
 }

@@ -50,6 +50,7 @@ pub(crate) mod envelope;
 pub(crate) mod inbox;
 pub(crate) mod retry;
 
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,7 +59,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-use self::activation::{Activation, Status};
+use self::activation::{Activation, Status, Turn};
 use self::inbox::Inbox;
 use self::retry::Streaks;
 use crate::actor::{Actor, StopReason};
@@ -149,6 +150,28 @@ impl<A: Actor> State<A> {
     pub(crate) fn advance_epoch(&mut self) -> Epoch {
         self.epoch.0 += 1;
         self.epoch
+    }
+
+    /// Takes the instance out, and returns it. Its task can change nothing from now on.
+    pub(crate) fn end_activation(&mut self) -> Activation<A> {
+        // A stop on purpose ends the timer, and its retries.
+        if self.will_stop() {
+            self.timer = None;
+            self.streaks = None;
+        }
+        let epoch = self.advance_epoch();
+        let mut ended = mem::replace(&mut self.activation, Activation::new());
+
+        // A message that was chosen and has not begun is unread again.
+        if let Some(unbegun) = ended.current.take_if(|envelope| envelope.recall(epoch)) {
+            self.inbox.put_back(unbegun);
+            ended.step = Step::Waiting;
+        }
+        if ended.step == Step::Message {
+            // Or a backlog of messages that all fail would starve the timer.
+            self.activation.turn = Turn::Timer;
+        }
+        ended
     }
 
     /// Returns whether a message that arrives now would come after a stop.

@@ -19,8 +19,6 @@ pub(crate) const RETRY_LIMIT: Duration = Duration::from_secs(3_600);
 pub(crate) struct Streaks {
     start: Option<Instant>,
     timer: Option<TimerStreak>,
-    /// The first failed start that the unread one-way messages have waited for.
-    messages: Option<Instant>,
 }
 
 struct TimerStreak {
@@ -59,19 +57,9 @@ impl Streaks {
     /// Records that a step has succeeded, and whether it has left a timer.
     pub(crate) fn record_success(&mut self, step: Step, has_timer: bool) {
         self.start = None;
-        self.forget_messages();
         if step == Step::Timer || !has_timer {
             self.forget_timer();
         }
-    }
-
-    /// Records that one-way messages wait behind a failed start, and returns for how long they have.
-    pub(crate) fn hold_messages(&mut self, now: Instant) -> Duration {
-        now - *self.messages.get_or_insert(now)
-    }
-
-    pub(crate) fn forget_messages(&mut self) {
-        self.messages = None;
     }
 
     pub(crate) fn forget_timer(&mut self) {
@@ -93,4 +81,9 @@ pub(crate) fn backoff(failing_for: Duration, hash: u64) -> Duration {
     // Jitter, so that the keys which an outage has failed together do not all retry together.
     let percent = 50 + (hash % 51) as u32;
     longest * percent / 100
+}
+
+/// Returns the delay of a successor that only the timer needs, which is due in `time`.
+pub(crate) fn wait_for_timer(time: Duration, hash: u64) -> Duration {
+    time.clamp(backoff(BACKOFF_MIN, hash), backoff(BACKOFF_MAX, hash))
 }

@@ -11,7 +11,7 @@ use crate::error::CallError;
 use crate::failure::{DropReason, FailureKind, Step};
 use crate::mailbox::State;
 use crate::mailbox::envelope::{Kind, SharedEnvelope};
-use crate::mailbox::retry::{RETRY_LIMIT, backoff};
+use crate::mailbox::retry::{RETRY_LIMIT, backoff, wait_for_timer};
 
 /// How an instance ends.
 pub(super) enum End {
@@ -83,7 +83,8 @@ impl<A: Actor> Set<A> {
         let now = Instant::now();
         let streaks = state.streaks.get_or_insert_default();
         let failing_for = streaks.record_failure(step, state.timer, now);
-        let mut delay = backoff(failing_for, hash);
+        // A shutdown has no time for more than the shortest backoff.
+        let delay = backoff(if self.is_closed() { Duration::ZERO } else { failing_for }, hash);
 
         // 1. The timer. If it has failed itself, it waits even if a message starts the successor earlier.
         let mut dropped_timer = None;
@@ -94,25 +95,20 @@ impl<A: Actor> Set<A> {
             state.timer = Some(now + delay);
         }
 
-        // 2. Unread messages had no part in the failure of a later step, so they wait for no backoff.
+        // 2. After a later step, unread messages need a successor at once. The timer needs none before it is due.
         if step != Step::Start {
             let rejected = take_orphans(state);
-            let backoff = (!state.inbox.has_message()).then_some(delay);
+            let only_timer = state.timer.filter(|_| !state.inbox.has_message());
+            let backoff = only_timer.map(|due| wait_for_timer(due - now, hash));
             return Handover { rejected, dropped_timer, backoff };
         }
 
-        // 3. After a failed start, callers decide for themselves whether to retry. One-way messages wait.
-        let mut envelopes = state.inbox.take_calls();
-        if state.inbox.has_message() {
-            let limit = self.settings.idle_timeout.min(RETRY_LIMIT);
-            let left = limit.saturating_sub(streaks.hold_messages(now));
-            if left.is_zero() {
-                envelopes.append(&mut state.inbox.take_all());
-                streaks.forget_messages();
-            } else {
-                delay = delay.min(left);
-            }
-        }
+        // 3. After a failed start, callers decide for themselves whether to retry. One-way messages wait as the timer does.
+        // In a full set, they keep the key's slot no longer than an idle instance would.
+        let is_idle = failing_for >= self.settings.idle_timeout && state.timer.is_none();
+        let is_full = self.slots.taken() >= self.settings.max_actors;
+        let gives_up = failing_for >= RETRY_LIMIT || (is_idle && is_full);
+        let envelopes = if gives_up { state.inbox.take_all() } else { state.inbox.take_calls() };
         let rejected = Rejected { envelopes, error: CallError::StartFailed(kind.clone()) };
         Handover { rejected, dropped_timer, backoff: Some(delay) }
     }

@@ -8,13 +8,15 @@
 //! | `schedule` | that task | chooses the next step, or parks the instance |
 //! | `handover` | whoever ends an instance | decides what a successor inherits, and its backoff |
 //! | `end` | that task, the supervisor or a shutdown | ends an instance, and starts a successor or removes the mailbox |
+//! | `report` | the same | passes failures and losses to the hook or the log |
 //! | `supervisor` | one task per set | ends the instances that have lost their leases |
-//! | `shutdown` | its caller | drains the mailboxes within a grace period |
+//! | `shutdown` | its caller, or a task that is dropped | drains the mailboxes within a grace period, or cancels them |
 
 mod admit;
 mod end;
 mod handover;
 mod post;
+mod report;
 mod schedule;
 mod shutdown;
 mod supervisor;
@@ -23,6 +25,7 @@ mod task;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use leasehold::{Holder, Leases};
 use parking_lot::Mutex;
@@ -33,16 +36,13 @@ use tokio::task::AbortHandle;
 use self::task::Task;
 use crate::actor::Actor;
 use crate::directory::Directory;
-use crate::failure::Fault;
+use crate::failure::Failure;
 use crate::grace::Grace;
 use crate::mailbox::{Action, Mailbox};
 use crate::settings::Settings;
 use crate::slots::Slots;
 use crate::stats::{Counters, Stats};
 use crate::watchdog::Watchdog;
-
-/// A failure, and the mailbox that has its key.
-type FailureOf<A> = (Arc<Mailbox<A>>, Fault);
 
 pub(crate) struct Set<A: Actor> {
     pub(crate) shared: A::Shared,
@@ -56,16 +56,19 @@ pub(crate) struct Set<A: Actor> {
     pub(crate) watchdog: Watchdog,
     slots: Slots<Arc<Mailbox<A>>>,
     holder: Holder<A::Key>,
+    /// The server-side TTL of the leases, or zero if they are in-process ones.
+    promise: Duration,
     runtime: Handle,
     supervisor: AbortHandle,
     /// The number of mailboxes, including removed ones whose callers are still being told. It notifies only at zero.
     mailbox_count: watch::Sender<usize>,
     /// The set accepts no more messages.
     is_closed: AtomicBool,
-    /// The metrics when the first shutdown began.
-    stats_before_shutdown: OnceLock<Stats>,
-    /// The failures since the set was closed.
-    shutdown_failures: Mutex<Vec<FailureOf<A>>>,
+    /// Its runtime is being dropped, so its failures are logged together.
+    is_abandoned: AtomicBool,
+    stats_before_close: OnceLock<Stats>,
+    /// The failures since the set was closed, each with the mailbox that has its key.
+    shutdown_failures: Mutex<Vec<Failure<Arc<Mailbox<A>>>>>,
 }
 
 impl<A: Actor> Set<A> {
@@ -91,12 +94,14 @@ impl<A: Actor> Set<A> {
                 watchdog,
                 slots: Slots::new(settings.max_actors),
                 holder: leases.holder(holder_name, settings.term),
+                promise: leases.timing().map_or_default(|timing| timing.promise()),
                 settings,
                 runtime,
                 supervisor: supervisor.abort_handle(),
                 mailbox_count: watch::Sender::new(0),
                 is_closed: AtomicBool::new(false),
-                stats_before_shutdown: OnceLock::new(),
+                is_abandoned: AtomicBool::new(false),
+                stats_before_close: OnceLock::new(),
                 shutdown_failures: Mutex::default(),
             }
         })
@@ -117,6 +122,7 @@ impl<A: Actor> Set<A> {
     }
 
     fn close(&self) {
+        self.stats_before_close.get_or_init(|| self.stats());
         // Relaxed: a shutdown then locks each stripe and each mailbox, and the flag is read under one of these locks.
         self.is_closed.store(true, Relaxed);
     }

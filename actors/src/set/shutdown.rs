@@ -1,6 +1,7 @@
-//! Drains a set within a grace period.
+//! Drains a set within a grace period, or cancels it when its runtime is dropped.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
@@ -9,8 +10,9 @@ use super::Set;
 use super::handover::{End, Rejected};
 use crate::actor::Actor;
 use crate::error::{CallError, ShutdownError};
-use crate::failure::FailureKind;
+use crate::failure::{Failure, FailureKind};
 use crate::mailbox::Mailbox;
+use crate::panics::contain;
 use crate::time::deadline;
 
 impl<A: Actor> Set<A> {
@@ -18,8 +20,6 @@ impl<A: Actor> Set<A> {
         self: &Arc<Self>,
         grace: Duration,
     ) -> Result<(), ShutdownError<A::Key>> {
-        let before = *self.stats_before_shutdown.get_or_init(|| self.stats());
-
         // 1. Accept no more messages. Each instance handles those that it has, and then stops.
         let end = deadline(grace);
         self.grace.begin(end);
@@ -39,17 +39,39 @@ impl<A: Actor> Set<A> {
         self.wait_until_empty(end).await;
 
         // 3. Cancel the remaining instances, and end the leases of those that block their threads.
+        self.cancel_all();
+        self.holder.end();
+        self.losses_since_close()
+    }
+
+    /// Cancels all instances, as the runtime is being dropped. Of its tasks, the first to get here does that.
+    pub(super) fn abandon(self: &Arc<Self>) {
+        // Close first, or a message from `on_failure` would spawn a task that is dropped at once, and so on.
+        self.close();
+        // Relaxed: the flag publishes nothing. The losses are recorded under the locks that `cancel_all` takes.
+        if self.is_abandoned.swap(true, Relaxed) {
+            return;
+        }
+        self.cancel_all();
+        if self.settings.on_failure.is_none() {
+            contain(|| self.losses_since_close().unwrap_or_else(|lost| self.log_abandonment(lost)));
+        }
+    }
+
+    fn cancel_all(self: &Arc<Self>) {
         for mailbox in self.directory.all() {
             self.end_if(&mailbox, |_| true, &End::Failed(FailureKind::Cancelled));
         }
-        self.holder.end();
+    }
 
-        // 4. Report what was lost. Clone the keys outside the lock.
+    fn losses_since_close(&self) -> Result<(), ShutdownError<A::Key>> {
+        // Clone the keys outside the lock.
         let recorded = self.shutdown_failures.lock().clone();
         let mut failures = Vec::with_capacity(recorded.len());
-        for (mailbox, fault) in recorded {
-            failures.push(fault.with_key(mailbox.key.clone()));
+        for Failure { key: mailbox, step, kind } in recorded {
+            failures.push(Failure { key: mailbox.key.clone(), step, kind });
         }
+        let before = self.stats_before_close.get().expect("the set is closed");
         let after = self.stats();
         let lost_messages = after.lost_messages - before.lost_messages;
         let lost_timers = after.lost_timers - before.lost_timers;

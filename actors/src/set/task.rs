@@ -28,12 +28,6 @@ use crate::mailbox::{Epoch, Mailbox, State};
 use crate::panics::{contain, into_message};
 use crate::time::{Alarm, suspend};
 
-/// A successor waits for its predecessor's lease for this many terms.
-const TERMS_TO_ACQUIRE: u32 = 2;
-
-/// Meanwhile, it asks this often per term who holds the key.
-const CHECKS_PER_TERM: u32 = 8;
-
 pub(super) struct Task<A: Actor> {
     set: Arc<Set<A>>,
     mailbox: Arc<Mailbox<A>>,
@@ -240,25 +234,30 @@ impl<A: Actor> Task<A> {
         self.finish_step(instance)
     }
 
+    /// Acquires the lease. If the key is held under this set's own name, waits for that lease to end.
     async fn acquire(&self) -> Result<Lease<A::Key>, Exit> {
         let holder = &self.set.holder;
+        let term = self.set.settings.term;
         let request = || holder.acquire(self.mailbox.key.clone());
-        let mut checks_left = TERMS_TO_ACQUIRE * CHECKS_PER_TERM;
+        // A crashed process leaves its key held for a promise, and a predecessor for less than a term.
+        let limit = self.set.promise.saturating_add(term / 2).max(term);
+        let mut waited = Duration::ZERO;
         loop {
             let granted = match request().if_free().await {
                 Err(AcquireError::Held { by: Some(other) }) if &*other != holder.name() => {
                     return Err(Exit::End(End::Elsewhere(other)));
                 }
-                // The key of a predecessor becomes free a little after its lease has ended. A peer may get it first.
-                Err(AcquireError::Held { .. }) => {
-                    request().timeout(self.set.settings.term / CHECKS_PER_TERM).await
+                // A peer may get the key first, so check again. Do that ever less often, to spare the backend.
+                Err(AcquireError::Held { .. }) if waited < limit => {
+                    let period = (term / 8).max(waited / 2).min(limit - waited);
+                    waited += period;
+                    request().timeout(period).await
                 }
                 decided => decided,
             };
-            checks_left -= 1;
             match granted {
                 Ok(lease) => return Ok(lease),
-                Err(AcquireError::TimedOut) if checks_left > 0 => {}
+                Err(AcquireError::TimedOut) => {}
                 Err(error) => return Err(FailureKind::Error(Arc::new(error)).into()),
             }
         }
@@ -316,14 +315,11 @@ fn drop_handled<A: Actor>(envelope: SharedEnvelope<A>, mut rest: Rest<A>) -> Res
 
 impl<A: Actor> Drop for Task<A> {
     fn drop(&mut self) {
-        // A task that has finished or was aborted no longer serves its mailbox.
-        if self.lock().is_err() {
-            return;
+        // A task that has finished or was aborted no longer serves its mailbox. Any other is dropped with its runtime.
+        if self.lock().is_ok() {
+            self.set.abandon();
+            self.end(&End::Failed(FailureKind::Cancelled));
         }
-        // The runtime is shutting down. Close the set first, or a message from `on_failure` would spawn a task that is
-        // dropped at once, and so on.
-        self.set.close();
-        self.end(&End::Failed(FailureKind::Cancelled));
     }
 }
 

@@ -90,6 +90,57 @@ fn a_key_fails_over_within_a_promise_of_a_partition() {
     });
 }
 
+/// From much less than the promise to twice that.
+const TERMS: [Duration; 4] = [ms(200), secs(2), PROMISE, PROMISE.saturating_mul(2)];
+
+/// Returns two sets with the same address. `a` runs `here`.
+async fn pair_at_one_address(term: Duration) -> Pair {
+    let cluster = Cluster::new(Timing::new(PROMISE).unwrap(), 7);
+    let processes = [cluster.process(), cluster.process()];
+    let [here, there] = processes.each_ref().map(|process| {
+        build(Actors::builder("probes", term).distributed(process.leases().clone(), "here:80"))
+    });
+    on_cluster(&cluster, here.call("a", Act::Nothing)).await.unwrap();
+    Pair { cluster, processes, here, there }
+}
+
+#[test]
+fn a_process_that_restarts_at_its_address_waits_for_its_old_leases() {
+    for term in TERMS {
+        for latency in [Duration::ZERO, ms(40)] {
+            paused(async {
+                let Pair { cluster, processes, there, .. } = &pair_at_one_address(term).await;
+                processes[0].faults().set(Trouble::blocked());
+                processes[1].faults().set(Trouble::none().delay(latency));
+                let origin = Instant::now();
+                assert_matches!(on_cluster(cluster, there.call("a", Act::Nothing)).await, Ok(1));
+                assert!(origin.elapsed() < PROMISE + ms(500), "{term:?}: {:?}", origin.elapsed());
+                assert_eq!(there.stats().failures, 0);
+            });
+        }
+    }
+}
+
+#[test]
+fn a_call_fails_after_about_a_promise_if_a_live_process_has_the_same_address() {
+    for term in TERMS {
+        paused(async {
+            let Pair { cluster, processes, here, there } = &pair_at_one_address(term).await;
+            let origin = Instant::now();
+            let error = on_cluster(cluster, there.call("a", Act::Nothing)).await.unwrap_err();
+            let expected = PROMISE..PROMISE + term / 2 + secs(1);
+            assert!(expected.contains(&origin.elapsed()), "{term:?}: {:?}", origin.elapsed());
+            assert_matches!(&error, CallError::StartFailed(_));
+            assert!(error.to_string().contains("held by here:80"), "{error}");
+
+            // However short the term is, the backend gets few requests. The other instance is not disturbed.
+            let stats = processes[1].leases().stats();
+            assert!(stats.refusals < 50, "{term:?}: {stats:?}");
+            assert_matches!(on_cluster(cluster, here.call("a", Act::Nothing)).await, Ok(2));
+        });
+    }
+}
+
 #[test]
 fn a_healthy_process_keeps_its_idle_keys() {
     paused(async {

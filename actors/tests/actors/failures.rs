@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::process::Command;
 use std::sync::Once;
-use std::{env, io};
+use std::{env, io, thread};
 
 use leasehold_actors::{Actors, CallError, Cause, Context, FailureKind, Step};
 use tokio::runtime;
@@ -14,7 +14,8 @@ use tracing_subscriber::layer::{self, Layer, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
 
 use crate::harness::{
-    Act, Event, Probe, TERM, World, assert_matches, build, builder, ms, paused, probes,
+    Act, Event, LeaseClock, Probe, TERM, Threads, World, assert_matches, build, builder, ms,
+    paused, probes, secs,
 };
 
 /// Returns each way to fail, with the text of its failure.
@@ -314,28 +315,89 @@ fn a_lease_that_is_lost_between_two_steps_consumes_no_message() {
     });
 }
 
-#[test]
-fn a_program_without_a_subscriber_or_a_hook_prints_its_failures() {
+/// Runs `program` in a new process, which has no subscriber, and passes what that prints to `check`.
+fn check_stderr_of(program: impl FnOnce(), check: impl FnOnce(&str)) {
     const IS_PROGRAM: &str = "LEASEHOLD_IS_PROGRAM";
     if env::var_os(IS_PROGRAM).is_some() {
-        return paused(async {
-            let actors = builder().build(World::default());
-            actors.call("a", Act::Fail).await.unwrap_err();
-            actors.call("idle at the exit", Act::Nothing).await.unwrap();
-            actors.send("busy at the exit", Act::Sleep(TERM / 2)).unwrap();
-            sleep(ms(1)).await;
-        });
+        return program();
     }
-    let test = "failures::a_program_without_a_subscriber_or_a_hook_prints_its_failures";
-    let mut program = Command::new(env::current_exe().unwrap());
-    let output = program.args([test, "--exact"]).env(IS_PROGRAM, "1").output().unwrap();
+    let mut command = Command::new(env::current_exe().unwrap());
+    command.args(["--exact", thread::current().name().unwrap()]);
+    let output = command.env(IS_PROGRAM, "1").output().unwrap();
     let printed = String::from_utf8(output.stderr).unwrap();
     assert!(output.status.success(), "{printed}");
-    assert!(!printed.contains("idle at the exit"), "{printed}");
-    assert!(printed.contains("busy at the exit"), "{printed}");
-    let line = printed.lines().find(|line| line.starts_with("leasehold: probes: actor "));
-    assert!(
-        line.is_some_and(|it| it.contains(r#""a""#) && it.contains("failed in Message")),
-        "{printed}"
+    check(&printed);
+}
+
+#[test]
+fn a_program_without_a_subscriber_or_a_hook_prints_its_failures() {
+    let program = async {
+        let actors = builder().build(World::default());
+        actors.call("a", Act::Fail).await.unwrap_err();
+        actors.call("idle at the exit", Act::Nothing).await.unwrap();
+        actors.send("busy at the exit", Act::Sleep(TERM / 2)).unwrap();
+        sleep(ms(1)).await;
+    };
+    check_stderr_of(
+        || paused(program),
+        |printed| {
+            assert!(!printed.contains("idle at the exit"), "{printed}");
+            assert!(printed.contains("busy at the exit"), "{printed}");
+            let line = printed.lines().find(|line| line.starts_with("leasehold: probes: actor "));
+            assert!(
+                line.is_some_and(|it| it.contains(r#""a""#) && it.contains("failed in Message")),
+                "{printed}"
+            );
+        },
     );
+}
+
+/// Leaves 2,000 idle actors with a timer, and 1,000 busy ones with two unread messages.
+async fn leave_work(actors: &Actors<Probe>) {
+    for key in 0..2_000 {
+        actors.call(format!("idle {key}").as_str(), Act::SetTimer(secs(600))).await.unwrap();
+    }
+    let (began, mut has_begun) = tokio::sync::mpsc::unbounded_channel();
+    let hang = Act::run(move |_| began.send(()).unwrap()).then(Act::Hang);
+    for key in 0..1_000 {
+        for act in [hang.clone(), Act::Nothing, Act::Nothing] {
+            actors.send(format!("busy {key}").as_str(), act).unwrap();
+        }
+        has_begun.recv().await.unwrap();
+    }
+}
+
+#[track_caller]
+fn assert_counts_the_work(line: &str) {
+    for part in ["probes", "3000 actors", "2000 messages and 2000 timers were lost", "busy "] {
+        assert!(line.contains(part), "{line}");
+    }
+}
+
+#[test]
+fn an_exit_without_a_shutdown_prints_one_line_with_the_counts() {
+    let program = || {
+        let threads = Threads::new(3);
+        let leases = LeaseClock::new().leases;
+        let actors = threads.enter(|| builder().leases(leases).build(World::default()));
+        threads.wait(leave_work(&actors));
+    };
+    check_stderr_of(program, |printed| {
+        assert_eq!(printed.lines().count(), 1);
+        assert_counts_the_work(printed);
+    });
+}
+
+#[test]
+fn an_exit_without_a_shutdown_logs_one_warning_with_the_counts() {
+    paused(async { leave_work(&Log::probes()).await });
+    let line = Log::take_line();
+    assert!(line.contains("WARN"), "{line}");
+    assert_counts_the_work(&line);
+}
+
+#[test]
+fn an_exit_that_cancels_only_idle_actors_without_timers_prints_nothing() {
+    let program = async { builder().build(World::default()).call("a", Act::Nothing).await };
+    check_stderr_of(|| _ = paused(program).unwrap(), |printed| assert_eq!(printed, ""));
 }

@@ -113,7 +113,7 @@ fn message_that_panics_on_drop() -> Act {
 fn a_panic_in_the_drop_of_a_message_leaves_no_caller_of_a_failed_start_waiting() {
     paused(async {
         // The messages wait for no second start.
-        let actors = build(builder().idle_timeout(Duration::ZERO));
+        let actors = build(builder().max_actors(1).idle_timeout(Duration::ZERO));
         actors.shared().script("a", Step::Start, Act::Fail);
         actors.send("a", message_that_panics_on_drop()).unwrap();
         actors.send("a", message_that_panics_on_drop()).unwrap();

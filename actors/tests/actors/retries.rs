@@ -183,6 +183,41 @@ fn a_timer_does_not_inherit_the_failures_of_one_that_was_stopped() {
     });
 }
 
+#[test]
+fn a_successor_that_only_the_timer_needs_waits_for_it() {
+    paused_for(5 * HOUR, async {
+        // It starts once per run of the timer, or else once per backoff of five to ten seconds.
+        for (period, starts_max) in [(secs(2), 3_601), (secs(60), 1_561)] {
+            let actors = for_hours();
+            let origin = Instant::now();
+            let start = Act::run(move |cx| {
+                cx.set_timer_if_sooner(period);
+                cx.actors().send("a", Act::Fail).unwrap();
+            });
+            actors.shared().script("a", Step::Start, start);
+            actors.shared().script("a", Step::Timer, Act::SetTimer(period));
+            actors.send("a", Act::Nothing).unwrap();
+            sleep(2 * HOUR + secs(1)).await;
+
+            assert!(actors.stats().starts <= starts_max, "{:?}", actors.stats());
+            let on_time = (1..).map(|run| run * period).take_while(|time| *time <= 2 * HOUR);
+            assert_eq!(actors.shared().times("a", Event::Timer, origin), Vec::from_iter(on_time));
+        }
+    });
+}
+
+#[test]
+fn a_message_ends_the_wait_of_a_successor_for_the_timer() {
+    paused(async {
+        let actors = in_a_backoff().await;
+        sleep(secs(1)).await;
+        assert_eq!(actors.stats().starts, 1);
+        actors.send("a", Act::Note(1)).unwrap();
+        sleep(ms(1)).await;
+        assert_eq!(actors.shared().notes("a"), [1]);
+    });
+}
+
 /// Returns a set in which `a` has a timer, and waits for the backoff of a failed message.
 async fn in_a_backoff() -> Actors<Probe> {
     let actors = probes();
@@ -217,6 +252,47 @@ fn a_stop_on_purpose_ends_the_timer() {
         );
         assert_matches!(actors.stop("a").await, Ok(false));
         assert_the_timer_has_ended(&actors).await;
+    });
+}
+
+#[test]
+fn a_message_that_fails_ahead_of_a_stop_leaves_the_timer() {
+    paused(async {
+        for (between, behind) in [(1, 0), (0, 1), (0, 0)] {
+            let actors = probes();
+            let origin = Instant::now();
+            actors.call("a", Act::SetTimer(secs(5))).await.unwrap();
+            actors.send("a", Act::Fail).unwrap();
+            for _ in 0..between {
+                actors.send("a", Act::Nothing).unwrap();
+            }
+            let stopped = actors.stop("a");
+            for _ in 0..behind {
+                actors.send("a", Act::Nothing).unwrap();
+            }
+
+            assert_eq!(stopped.await.unwrap_err().step, Step::Message);
+            sleep(secs(10)).await;
+            assert_eq!(actors.shared().times("a", Event::Timer, origin), [secs(5)]);
+        }
+    });
+}
+
+#[test]
+fn a_start_or_a_timer_that_fails_ahead_of_a_stop_leaves_the_timer_to_the_next_stop() {
+    paused(async {
+        for step in [Step::Start, Step::Timer] {
+            let actors = probes();
+            actors.call("a", Act::SetTimer(ms(50))).await.unwrap();
+            actors.shared().script("a", step, Act::Sleep(ms(500)).then(Act::Fail));
+            actors.call("a", Act::Fail).await.unwrap_err();
+            sleep(ms(300)).await;
+
+            assert_eq!(actors.stop("a").await.unwrap_err().step, step);
+            assert!(actors.contains("a"));
+            assert_matches!(actors.stop("a").await, Ok(false));
+            assert_eq!((actors.stats().running, actors.stats().lost_timers), (0, 0));
+        }
     });
 }
 
@@ -278,16 +354,66 @@ fn a_call_waits_for_no_backoff() {
 }
 
 #[test]
-fn one_way_messages_are_dropped_and_reported_after_the_idle_timeout_or_an_hour() {
+fn one_way_messages_outlast_an_outage_that_is_longer_than_the_idle_timeout() {
     paused_for(2 * HOUR, async {
-        for (idle_timeout, limit) in [(secs(120), secs(120)), (Duration::MAX, HOUR)] {
-            let builder = builder().leases(LeaseClock::new().leases).idle_timeout(idle_timeout);
-            let actors = in_an_outage(build(builder), 7);
+        for outage in [secs(140), HOUR - secs(1)] {
+            let actors = in_an_outage(for_hours(), 5_000);
+            sleep(outage - secs(1)).await;
+            actors.send("a", Act::Note(5_000)).unwrap();
+            sleep(secs(1)).await;
+            actors.shared().script("a", Step::Start, Act::Nothing);
+            sleep(secs(11)).await;
+
+            assert_eq!(actors.shared().dropped_messages("a"), []);
+            assert_eq!(actors.shared().notes("a"), Vec::from_iter(0..=5_000));
+        }
+    });
+}
+
+#[test]
+fn one_way_messages_are_dropped_and_reported_after_an_hour_or_the_idle_timeout_of_a_full_set() {
+    paused_for(4 * HOUR, async {
+        let cases = [(2, secs(120), HOUR), (1, secs(120), secs(120)), (1, Duration::MAX, HOUR)];
+        for (max_actors, idle_timeout, limit) in cases {
+            let builder = builder().max_actors(max_actors).idle_timeout(idle_timeout);
+            let actors = in_an_outage(build(builder.leases(LeaseClock::new().leases)), 7);
             sleep(limit - ms(5)).await;
             assert_eq!(actors.stats().lost_messages, 0);
-            sleep(ms(10)).await;
+            sleep(secs(11)).await;
             assert_eq!(actors.shared().dropped_messages("a"), [(7, KeptFailing)]);
             assert_eq!((actors.stats().lost_messages, actors.stats().running), (7, 0));
+        }
+    });
+}
+
+#[test]
+fn a_full_set_drops_no_messages_of_a_key_whose_timer_keeps_its_slot() {
+    paused(async {
+        let actors = build(builder().max_actors(1));
+        actors.call("a", Act::SetTimer(HOUR)).await.unwrap();
+        actors.call("a", Act::Fail).await.unwrap_err();
+        let actors = in_an_outage(actors, 3);
+        sleep(secs(140)).await;
+        actors.shared().script("a", Step::Start, Act::Nothing);
+        sleep(secs(11)).await;
+        assert_eq!(actors.shared().notes("a"), [0, 1, 2]);
+    });
+}
+
+#[test]
+fn a_shutdown_notices_the_end_of_a_long_outage_within_the_shortest_backoff() {
+    paused(async {
+        for recovery in [ms(100), ms(4_800)] {
+            let actors = in_an_outage(probes(), 100);
+            sleep(secs(15)).await;
+            let origin = Instant::now();
+            let recover = async {
+                sleep(recovery).await;
+                actors.shared().script("a", Step::Start, Act::Nothing);
+            };
+            tokio::join!(actors.shutdown(secs(10)), recover).0.unwrap();
+            assert_eq!(actors.shared().saved("a"), 100);
+            assert!(origin.elapsed() <= recovery + ms(101), "{:?}", origin.elapsed());
         }
     });
 }

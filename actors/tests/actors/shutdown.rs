@@ -150,7 +150,7 @@ fn a_shutdown_fails_if_an_earlier_one_has_dropped_one_way_messages() {
 #[test]
 fn a_shutdown_ignores_what_was_lost_before_it() {
     paused(async {
-        let actors = build(builder().idle_timeout(Duration::ZERO));
+        let actors = build(builder().max_actors(1).idle_timeout(Duration::ZERO));
         actors.shared().script("a", Step::Start, Act::Fail);
         actors.send("a", Act::Nothing).unwrap();
         sleep(ms(1)).await;
@@ -250,4 +250,18 @@ fn an_on_failure_that_sends_does_not_recurse_after_the_runtime_is_dropped() {
         actors.call("a", Act::Nothing).await.unwrap();
     });
     assert_eq!(*reports.lock().unwrap(), 1);
+}
+
+#[test]
+fn on_failure_receives_each_key_when_a_runtime_with_threads_is_dropped() {
+    let threads = Threads::new(3);
+    let actors = threads.enter(|| build(builder().leases(LeaseClock::new().leases)));
+    for key in 0..2_000 {
+        threads.wait(actors.call(key.to_string().as_str(), Act::SetTimer(secs(600)))).unwrap();
+    }
+    drop(threads);
+
+    let stats = actors.stats();
+    assert_eq!((stats.running, stats.failures, stats.lost_timers), (0, 2_000, 2_000));
+    assert_eq!(actors.shared().failures().len(), 4_000);
 }

@@ -199,6 +199,8 @@ async fn work(cx: &Context<Erratic>, step: Step, id: Option<u32>) -> Result<(), 
         59..64 if is_early => request(cx, Request::Stop),
         64..72 => send(cx.actors()),
         72..76 => request(cx, Request::SetTimer(run.time_below(400))),
+        // This can exceed the longest backoff.
+        76 => request(cx, Request::SetTimer(run.time_below(2_000))),
         _ => {}
     }
 

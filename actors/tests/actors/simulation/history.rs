@@ -81,8 +81,8 @@ pub(super) enum Event {
 
     /// The key's lease is about to be revoked.
     Revoking { key: u8 },
-    /// `on_failure` was called for an instance.
-    Reported { of: Target, step: Step, is_cancelled: bool },
+    /// `on_failure` was called for an instance. `was_full` says whether its set had `max_actors`, including this one.
+    Reported { of: Target, step: Step, is_cancelled: bool, was_full: bool },
     /// It was called for one-way messages.
     MessagesDropped { of: Target, count: usize, reason: DropReason },
     /// It was called for a timer.

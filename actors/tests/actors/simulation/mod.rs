@@ -105,7 +105,9 @@ fn the_workload_reaches_every_outcome() {
         FailedIn:Start FailedIn:Message FailedIn:Timer FailedIn:Stop FailedIn:Waiting \
         MessagesDropped:KeptFailing MessagesDropped:Elsewhere MessagesDropped:Shutdown \
         TimerDropped:KeptFailing TimerDropped:Elsewhere TimerDropped:Shutdown \
-        MessageOutlivesFailedStart MessagesWaitForAnHour ShutdownRetriesStart \
+        MessageOutlivesFailedStart MessagesOutlastIdleTimeout MessagesWaitForAnHour FullSetDropsMessages \
+        TimerKeepsMessagesInFullSet ShutdownRetriesStart ShutdownShortensBackoff \
+        SuccessorWaitsForTimer SuccessorWaitsLongestBackoff TimerOutlivesFailedStop \
         TimerOutlivesFailure FailedTimerRunsAgain FailedStepChangesTimer StartFailsForAnHour TimerFailsForAnHour \
         EvictionBesideTimer StopEndsTimerInBackoff";
     let mut missing = BTreeSet::from_iter(cases.split_whitespace());

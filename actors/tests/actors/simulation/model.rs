@@ -12,6 +12,8 @@ use super::rules::{Rule, Verdict, Violation, require};
 use crate::harness::{ms, secs};
 
 const HOUR: Duration = secs(3_600);
+const BACKOFF_MIN: Duration = ms(100);
+const BACKOFF_MAX: Duration = secs(10);
 const NEVER: Duration = Duration::MAX;
 const AT_ONCE: Duration = Duration::ZERO;
 
@@ -19,7 +21,13 @@ const AT_ONCE: Duration = Duration::ZERO;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Situation {
     MessageOutlivesFailedStart,
+    MessagesOutlastIdleTimeout,
     MessagesWaitForAnHour,
+    FullSetDropsMessages,
+    TimerKeepsMessagesInFullSet,
+    SuccessorWaitsForTimer,
+    SuccessorWaitsLongestBackoff,
+    TimerOutlivesFailedStop,
     StopEndsTimerInBackoff,
     TimerOutlivesFailure,
     FailedTimerRunsAgain,
@@ -28,6 +36,7 @@ pub(super) enum Situation {
     TimerFailsForAnHour,
     EvictionBesideTimer,
     ShutdownRetriesStart,
+    ShutdownShortensBackoff,
 }
 
 /// Checks one key, and adds the situations that it gets into to `reached`.
@@ -77,8 +86,6 @@ struct State {
     posted: BTreeSet<u32>,
     /// The accepted one-way messages among them.
     unread: BTreeSet<u32>,
-    /// Whether a pending `Actors::stop` will see its instance fail.
-    has_failing_stop: bool,
 
     /// When a successor starts after a failure.
     retry: Option<Window>,
@@ -87,8 +94,6 @@ struct State {
     /// The first of the failed runs of the timer, plus the time by which steps have postponed the further ones.
     timer_fails_since: Option<Duration>,
     last_timer_failure: Duration,
-    /// When the unread messages have waited long enough for a `start` that fails.
-    patience_ends: Option<Duration>,
     /// The last failure must be followed by these reports, with `KeptFailing`.
     gives_up_messages: bool,
     gives_up_timer: bool,
@@ -176,7 +181,7 @@ impl Model<'_> {
             Event::Stopping(by, reason) if by.target == key => self.begin_stop(reason)?,
             Event::Requested(by, request) if by.target == key => self.request(request)?,
             Event::Committed { by, step, .. } if by.target == key => self.commit(step)?,
-            Event::Reported { of, step, .. } if of == key => self.fail(step),
+            Event::Reported { of, step, was_full, .. } if of == key => self.fail(step, was_full),
             Event::MessagesDropped { of, count, reason } if of == key => {
                 self.drop_messages(count, reason)?;
             }
@@ -243,7 +248,6 @@ impl Model<'_> {
             Event::StopEnded { id: it, found } if it == id => found,
             _ => None,
         });
-        self.state.has_failing_stop |= found.is_none();
         if let Some(running) = &mut self.state.running {
             running.is_asked_to_stop = true;
         } else if found == Some(false) {
@@ -344,8 +348,8 @@ impl Model<'_> {
         let draft = running.draft;
         match step {
             Step::Start => {
-                self.state.start_fails_since = None;
-                let have_waited = self.state.patience_ends.take().is_some();
+                let has_failed = self.state.start_fails_since.take().is_some();
+                let have_waited = has_failed && !self.state.unread.is_empty();
                 self.note(Situation::MessageOutlivesFailedStart, have_waited);
             }
             Step::Timer => self.state.timer_fails_since = None,
@@ -359,22 +363,21 @@ impl Model<'_> {
         Ok(())
     }
 
-    fn fail(&mut self, step: Step) {
+    fn fail(&mut self, step: Step, was_full: bool) {
         let now = self.now;
         let state = &mut self.state;
-        let failed = state.running.take();
-        let has_changed_timer = failed.is_some_and(|it| {
-            it.step == Some(Step::Message) && it.draft.timer.is_some() != state.plan.timer.is_some()
-        });
+        let failed = state.running.take().unwrap_or_default();
+        let has_changed_timer = failed.step == Some(Step::Message)
+            && failed.draft.timer.is_some() != state.plan.timer.is_some();
 
-        // A stop on purpose ends the timer, even if the instance fails first.
-        if std::mem::take(&mut state.has_failing_stop) || state.plan.wants_stop {
+        // `Context::stop` ends the timer, even if the instance fails first. An `Actors::stop` that fails ends nothing.
+        if state.plan.wants_stop {
             state.plan = Plan::default();
         }
 
         if step == Step::Timer {
             if let (Some(since), Some(timer)) = (&mut state.timer_fails_since, state.plan.timer) {
-                *since += timer.latest.saturating_sub(state.last_timer_failure + secs(10));
+                *since += timer.latest.saturating_sub(state.last_timer_failure + BACKOFF_MAX);
             }
             state.last_timer_failure = now;
         }
@@ -385,44 +388,65 @@ impl Model<'_> {
             Step::Timer => now - *state.timer_fails_since.get_or_insert(now),
             _ => Duration::ZERO,
         };
-        let backoff = lasted.clamp(ms(100), secs(10));
+        let longest = if state.is_closed() { BACKOFF_MIN } else { BACKOFF_MAX };
+        let backoff = lasted.clamp(BACKOFF_MIN, longest);
         let window = Window { earliest: now + backoff / 2, latest: now + backoff };
-        state.gives_up_timer = state.plan.timer.is_some() && lasted >= HOUR;
-        if step == Step::Timer && state.plan.timer.is_some() {
+        let has_timer = state.plan.timer.is_some();
+        state.gives_up_timer = has_timer && lasted >= HOUR;
+        if step == Step::Timer && has_timer {
             state.plan.timer = Some(window);
         }
 
-        state.retry = Some(match (step, state.unread.is_empty()) {
-            (Step::Start, true) => window,
-            (Step::Start, false) => {
-                let patience = self.history.idle_timeout.min(HOUR);
-                let end = *state.patience_ends.get_or_insert(now + patience);
-                state.gives_up_messages = now >= end;
-                let cut = if state.gives_up_messages { NEVER } else { end };
-                Window { earliest: window.earliest.min(cut), latest: window.latest.min(cut) }
-            }
-            // Unread calls need a successor at once too.
-            (_, true) => Window { earliest: AT_ONCE, ..window },
-            (_, false) => Window { earliest: AT_ONCE, latest: now },
-        });
+        let holds_messages = step == Step::Start && !state.unread.is_empty();
+        let is_idle = holds_messages && lasted >= self.history.idle_timeout;
+        let frees_slot = is_idle && was_full && !has_timer;
+        state.gives_up_messages = frees_slot || (holds_messages && lasted >= HOUR);
 
-        let is_retried =
-            step == Step::Start && !state.unread.is_empty() && !state.gives_up_messages;
+        let is_retried = holds_messages && !state.gives_up_messages;
         let is_closed = state.is_closed();
         state.shutdown_failures += usize::from(is_closed && !is_retried);
 
         let gives_up_timer = state.gives_up_timer;
+        self.state.retry = Some(if step == Step::Start { window } else { self.next_start() });
         self.note(Situation::FailedStepChangesTimer, has_changed_timer);
+        self.note(Situation::TimerOutlivesFailedStop, failed.is_asked_to_stop && has_timer);
+        self.note(Situation::MessagesOutlastIdleTimeout, is_idle && !was_full);
+        self.note(Situation::MessagesWaitForAnHour, holds_messages && lasted >= HOUR);
+        self.note(Situation::FullSetDropsMessages, frees_slot && lasted < HOUR);
+        self.note(Situation::TimerKeepsMessagesInFullSet, is_idle && was_full && is_retried);
         self.note(Situation::ShutdownRetriesStart, is_closed && is_retried);
+        self.note(
+            Situation::ShutdownShortensBackoff,
+            is_retried && lasted > 2 * backoff && is_closed,
+        );
         self.note(Situation::StartFailsForAnHour, gives_up_timer && step == Step::Start);
         self.note(Situation::TimerFailsForAnHour, gives_up_timer && step == Step::Timer);
+    }
+
+    /// Returns when a successor starts, if a step other than `start` has just failed.
+    fn next_start(&mut self) -> Window {
+        let now = self.now;
+        let State { posted, unread, plan, .. } = &self.state;
+        // A call that has not ended may have left the inbox. If it begins later, it has not.
+        let begins =
+            |event: &Event| matches!(event, Event::Began { id, .. } if posted.contains(id));
+        let has_call = !posted.is_empty() && self.history.events().skip(self.position).any(begins);
+        let Some(timer) = plan.timer.filter(|_| unread.is_empty() && !has_call) else {
+            return Window { earliest: AT_ONCE, latest: now };
+        };
+
+        let earliest = timer.earliest.clamp(now + BACKOFF_MIN / 2, now + BACKOFF_MAX / 2);
+        let latest = timer.latest.clamp(now + BACKOFF_MIN, now + BACKOFF_MAX);
+        let earliest = if posted.is_empty() { earliest } else { AT_ONCE };
+        self.note(Situation::SuccessorWaitsForTimer, earliest == latest);
+        self.note(Situation::SuccessorWaitsLongestBackoff, latest < timer.earliest);
+        Window { earliest, latest }
     }
 
     fn drop_messages(&mut self, count: usize, reason: DropReason) -> Verdict {
         let unread = std::mem::take(&mut self.state.unread);
         require!(Accounted, count == unread.len(), "{count} were dropped, of {unread:?}");
         self.state.posted.retain(|id| !unread.contains(id));
-        self.state.patience_ends = None;
 
         let gives_up = std::mem::take(&mut self.state.gives_up_messages);
         let has_reason = match reason {
@@ -431,7 +455,6 @@ impl Model<'_> {
             _ => self.now >= self.state.half_grace,
         };
         require!(Reason, has_reason, "messages were dropped with {reason:?}");
-        self.note(Situation::MessagesWaitForAnHour, gives_up && self.history.idle_timeout > HOUR);
         Ok(())
     }
 

@@ -20,7 +20,7 @@ pub(super) enum Rule {
     Timer,
     /// Nothing is late: no timer, message, retry or report.
     OnTime,
-    /// A failed `start` is retried only after its backoff, unless something ends that.
+    /// A successor starts only after its backoff, or its wait for the timer, unless something ends that.
     Backoff,
     /// A distributed set accepts a one-way message only if its instance runs here, and is not about to stop.
     Local,

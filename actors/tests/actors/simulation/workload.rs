@@ -1,6 +1,6 @@
 //! The clients of a run, and its course: load, rest, a shutdown, and a count of what remains.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use fastrand::Rng;
@@ -79,12 +79,14 @@ pub(super) async fn run(settings: Settings, random: Rng, backends: &[Backend]) -
     let metrics = Handle::current().metrics();
     let other_tasks = metrics.num_alive_tasks();
     let run = Run::new(settings, random);
-    let sets = Vec::from_iter(backends.iter().enumerate().map(|(at, it)| set(&run, at, it)));
+    let new_set =
+        |(process, backend)| Arc::new_cyclic(|own| set(&run, process, backend, own.clone()));
+    let sets = Vec::from_iter(backends.iter().enumerate().map(new_set));
     let tasks_at_rest = metrics.num_alive_tasks();
 
     let mut tasks = JoinSet::new();
     for process in (0..sets.len()).cycle().take(CLIENTS) {
-        tasks.spawn(client(sets[process].clone(), backends[process].leases.clone()));
+        tasks.spawn(client(Actors::clone(&sets[process]), backends[process].leases.clone()));
     }
     if settings.has_shutdown {
         let actors = sets[0].clone();
@@ -150,7 +152,12 @@ async fn eventually(run: &Run, holds: impl AsyncFn() -> bool) -> bool {
     true
 }
 
-fn set(run: &Arc<Run>, process: usize, backend: &Backend) -> Actors<Erratic> {
+fn set(
+    run: &Arc<Run>,
+    process: usize,
+    backend: &Backend,
+    own: Weak<Actors<Erratic>>,
+) -> Actors<Erratic> {
     let Settings { term, max_actors, mailbox_capacity, idle_timeout, .. } = run.settings;
     let reported = run.clone();
     let report = move |failure: &Failure<Name>| {
@@ -162,7 +169,12 @@ fn set(run: &Arc<Run>, process: usize, backend: &Backend) -> Actors<Erratic> {
             FailureKind::TimerDropped { reason, .. } => Event::TimerDropped { of, reason },
             ref kind => {
                 let is_cancelled = matches!(kind, FailureKind::Cancelled);
-                Event::Reported { of, step: failure.step, is_cancelled }
+                // A key without a successor has just given up its slot. If a waiter has got that, the set was full anyway.
+                let was_full = own.upgrade().is_some_and(|actors| {
+                    actors.stats().running + usize::from(!actors.contains(&failure.key))
+                        >= max_actors
+                });
+                Event::Reported { of, step: failure.step, is_cancelled, was_full }
             }
         });
     };

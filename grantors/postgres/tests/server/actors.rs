@@ -2,11 +2,12 @@
 
 use std::fmt::{Debug, Display};
 use std::marker::PhantomData;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use leasehold::grantor::Timing;
 use leasehold::{Key, Leases};
-use leasehold_actors::{Actor, Actors, CallError, Context, Fatal, Handler};
+use leasehold_actors::{Actor, Actors, CallError, Context, FailureKind, Fatal, Handler};
 use leasehold_postgres::tokio_postgres::Client;
 use leasehold_postgres::{connect, guard_watch};
 use tokio::sync::Mutex;
@@ -152,4 +153,61 @@ async fn a_successor_that_loses_its_key_to_a_peer_names_that_peer() {
     eventually("the successor's request", async || here.leases.stats().refusals > 0).await;
     drop(predecessor);
     assert_runs_at(timeout(TERM, call).await.expect("no response within a term").unwrap(), "there");
+}
+
+/// Starts and responds without a query, so that a short term suffices.
+struct Echo;
+
+impl Actor for Echo {
+    type Key = String;
+    type Shared = ();
+
+    async fn start(_: &Context<Self>) -> Result<Self, Fatal> {
+        Ok(Self)
+    }
+}
+
+impl Handler<()> for Echo {
+    type Reply = ();
+
+    async fn handle(&mut self, _: &Context<Self>, (): ()) -> Result<(), Fatal> {
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_node_waits_a_promise_for_a_lease_that_has_its_own_address() {
+    let url = server().database("actors_restart", "").await;
+    let admin = client(&url).await;
+    let old = connect(&url).timing(Timing::new(LONG).unwrap()).migrate().await.unwrap();
+    let new = connect(&url).await.unwrap();
+    let promise = Duration::from_secs(10);
+
+    let terms = [200, 2_000, 10_000, 20_000].map(Duration::from_millis);
+    join_all(terms.map(async |term| {
+        let name = term.as_millis().to_string();
+        let holder = old.scope::<String>(&name).unwrap().holder("here", LONG);
+        let _alive = holder.acquire("alive").await.unwrap();
+        let _crashed = holder.acquire("crashed").await.unwrap();
+        // This is what a crash right after a renewal leaves. The next renewal of `old` is minutes away.
+        let crash = "UPDATE leasehold.lease SET expires = now() + interval '10 s' WHERE key = $1";
+        assert_eq!(admin.execute(crash, &[&format!("scope/{name}/crashed")]).await.unwrap(), 1);
+
+        let actors = Actors::<Echo>::builder(name, term).distributed(new.clone(), "here").build(());
+        let origin = Instant::now();
+        let alive = actors.call("alive", ());
+        match actors.call("crashed", ()).await {
+            Ok(()) => {}
+            // It has got the lease, but an overloaded machine has outlasted the term.
+            Err(
+                CallError::StartFailed(FailureKind::Lost(_))
+                | CallError::Failed(FailureKind::Lost(_)),
+            ) => {}
+            Err(error) => panic!("{term:?}: {error}"),
+        }
+        let error = alive.await.unwrap_err();
+        assert!(error.to_string().contains("held by here"), "{term:?}: {error}");
+        assert!(origin.elapsed() >= promise, "{term:?}: {:?}", origin.elapsed());
+    }))
+    .await;
 }

@@ -41,7 +41,7 @@ fn error(error: CallError, is_returned: bool) -> Outcome {
 }
 
 fn failure(step: Step) -> Event {
-    Reported { of: KEY, step, is_cancelled: false }
+    Reported { of: KEY, step, is_cancelled: false, was_full: false }
 }
 
 /// Returns a history with one event per millisecond. The first instance fails, and its successor is stopped.

@@ -26,6 +26,8 @@ struct Story {
     /// The messages that were accepted and have not begun.
     unread: VecDeque<u32>,
     next_id: u32,
+    /// Whether the set has `max_actors` at each failure.
+    is_full: bool,
 }
 
 impl Story {
@@ -34,7 +36,14 @@ impl Story {
         let totals = vec![Totals::default(); processes];
         let history = History { entries: vec![], totals, ..valid() };
         let by = Instance { target: KEY, token: 0 };
-        Self { history, now: Duration::ZERO, by, unread: VecDeque::new(), next_id: 0 }
+        Self {
+            history,
+            now: Duration::ZERO,
+            by,
+            unread: VecDeque::new(),
+            next_id: 0,
+            is_full: false,
+        }
     }
 
     /// Begins a story with an instance that has handled one message.
@@ -106,8 +115,20 @@ impl Story {
 
     fn fail(mut self, step: Step) -> Self {
         let by = self.by;
+        let report = Reported { of: KEY, step, is_cancelled: false, was_full: self.is_full };
         self.history.totals[0].failures += 1;
-        self.then(Faulted(by)).then(failure(step))
+        self.then(Faulted(by)).then(report)
+    }
+
+    /// Lets a failed `start` fail again at the latest moments, until it has done so for this many milliseconds.
+    fn keep_failing(mut self, millis: u64) -> Self {
+        let mut lasted = 0;
+        while lasted < millis {
+            let pause = lasted.clamp(100, 10_000);
+            lasted += pause;
+            self = self.pass(pause).start().fail(Step::Start);
+        }
+        self
     }
 
     fn restart(self) -> Self {
@@ -170,28 +191,27 @@ impl Story {
     }
 }
 
-/// Returns a story in which `start` fails for one message, at the latest moments, until this many milliseconds have passed.
-fn outage_of(millis: u64) -> Story {
-    let pauses = [100, 100, 200, 400].into_iter().chain([millis - 800]);
-    pauses.fold(Story::in_outage(), |story, pause| story.pass(pause).start().fail(Step::Start))
+/// Returns a story in which `start` fails for one message, until the idle timeout has passed in a full set.
+fn idle_outage() -> Story {
+    Story { is_full: true, ..Story::in_outage() }.keep_failing(1_000)
 }
 
 #[test]
 fn the_oracle_rejects_a_message_that_vanishes_or_is_reported_wrongly() {
     let dropped = |of, count| MessagesDropped { of, count, reason: DropReason::KeptFailing };
-    outage_of(1_000).drop_messages(DropReason::KeptFailing).assert_valid();
-    outage_of(1_000).always_breaks(Rule::Accounted);
-    outage_of(1_000).then(dropped(KEY, 2)).always_breaks(Rule::Accounted);
-    outage_of(1_000).then(dropped(Target { key: 1, ..KEY }, 1)).always_breaks(Rule::Accounted);
+    idle_outage().drop_messages(DropReason::KeptFailing).assert_valid();
+    idle_outage().always_breaks(Rule::Accounted);
+    idle_outage().then(dropped(KEY, 2)).always_breaks(Rule::Accounted);
+    idle_outage().then(dropped(Target { key: 1, ..KEY }, 1)).always_breaks(Rule::Accounted);
     Story::running()
         .stop(StopReason::Requested)
         .then(dropped(KEY, 0))
         .always_breaks(Rule::Accounted);
 
     // The counts add up, but a drop takes all unread messages, and none of them begins later.
-    let first_is_dropped = outage_of(1_000).send().then(dropped(KEY, 1));
+    let first_is_dropped = idle_outage().send().then(dropped(KEY, 1));
     first_is_dropped.restart().handle().stop(StopReason::Requested).breaks(Rule::Accounted);
-    let second_vanishes = outage_of(1_000).then(dropped(KEY, 1)).send();
+    let second_vanishes = idle_outage().then(dropped(KEY, 1)).send();
     second_vanishes.restart().handle().stop(StopReason::Requested).breaks(Rule::Accounted);
 }
 
@@ -200,8 +220,23 @@ fn the_oracle_rejects_messages_that_are_dropped_without_their_reason_or_too_late
     for reason in [DropReason::KeptFailing, DropReason::Elsewhere, DropReason::Shutdown] {
         Story::in_outage().drop_messages(reason).breaks(Rule::Reason);
     }
-    outage_of(1_000).pass(50).drop_messages(DropReason::KeptFailing).breaks(Rule::OnTime);
-    outage_of(1_200).drop_messages(DropReason::KeptFailing).breaks(Rule::OnTime);
+    idle_outage().pass(50).drop_messages(DropReason::KeptFailing).breaks(Rule::OnTime);
+    let one_more = idle_outage().pass(1_000).start().fail(Step::Start);
+    one_more.drop_messages(DropReason::KeptFailing).breaks(Rule::OnTime);
+    let one_less = Story { is_full: true, ..Story::in_outage() }.keep_failing(800);
+    one_less.drop_messages(DropReason::KeptFailing).breaks(Rule::Reason);
+
+    // They wait for an hour if the set has room, or if a timer keeps the slot anyway.
+    let gives_up =
+        |millis| Story::in_outage().keep_failing(millis).drop_messages(DropReason::KeptFailing);
+    gives_up(3_600_000).assert_valid();
+    gives_up(1_000).breaks(Rule::Reason);
+    gives_up(3_590_000).breaks(Rule::Reason);
+    gives_up(3_610_000).breaks(Rule::OnTime);
+    let with_timer =
+        Story { is_full: true, ..Story::with_timer() }.send().begin().fail(Step::Message);
+    let with_timer = with_timer.send().start().fail(Step::Start).keep_failing(1_000);
+    with_timer.drop_messages(DropReason::KeptFailing).breaks(Rule::Reason);
 }
 
 #[test]
@@ -233,6 +268,40 @@ fn the_oracle_rejects_a_wrong_backoff() {
     let failed = || Story::running().send().send().begin().fail(Step::Message);
     recovers(failed()).assert_valid();
     recovers(failed().pass(50)).breaks(Rule::OnTime);
+
+    // In a shutdown, it is the shortest.
+    let closed = || Story::in_outage().keep_failing(5_000).close().start().fail(Step::Start);
+    recovers(closed().pass(100)).assert_valid();
+    recovers(closed().pass(40)).breaks(Rule::Backoff);
+    recovers(closed().pass(110)).breaks(Rule::OnTime);
+}
+
+#[test]
+fn the_oracle_rejects_a_wrong_wait_for_the_timer() {
+    let failed = |millis| {
+        let story = Story::running().send().begin().ask(Request::SetTimer(ms(millis)));
+        story.succeed(Step::Message).send().begin().fail(Step::Message)
+    };
+    let stops = |story: Story| story.restart().stop(StopReason::Requested);
+    for (timer, earliest, latest) in [(0, 50, 100), (500, 500, 500), (60_000, 5_000, 10_000)] {
+        stops(failed(timer).pass(earliest)).assert_valid();
+        stops(failed(timer).pass(latest)).assert_valid();
+        stops(failed(timer).pass(earliest - 10)).breaks(Rule::Backoff);
+        stops(failed(timer).pass(latest + 10)).breaks(Rule::OnTime);
+    }
+
+    // A call does not wait for it, whether it has come before the failure or after it.
+    let call = |story: Story| story.then(sending(9, Method::Call, None)).then(Sent { id: 9 });
+    let handles = |mut story: Story| {
+        story.unread.push_back(9);
+        let story = story.restart().begin().then(Ended { id: 9, outcome: Outcome::Dropped });
+        story.succeed(Step::Message).stop(StopReason::Requested)
+    };
+    let before = || call(Story::with_timer().send().begin()).fail(Step::Message);
+    for called in [&before as &dyn Fn() -> Story, &|| call(failed(500))] {
+        handles(called()).assert_valid();
+        handles(called().pass(50)).breaks(Rule::OnTime);
+    }
 }
 
 #[test]
@@ -259,9 +328,9 @@ fn the_oracle_rejects_a_timer_that_does_not_outlive_a_failure() {
     // The change of a step that fails does not count.
     let failed =
         || Story::with_timer().send().begin().ask(Request::CancelTimer).fail(Step::Message);
-    rings(failed().pass(100).restart().pass(400)).assert_valid();
-    failed().pass(110).breaks(Rule::OnTime);
-    failed().pass(100).restart().pass(1_000).stop(StopReason::Idle).breaks(Rule::OnTime);
+    rings(failed().pass(500).restart()).assert_valid();
+    failed().pass(510).breaks(Rule::OnTime);
+    failed().pass(500).restart().pass(1_000).stop(StopReason::Idle).breaks(Rule::OnTime);
     for reason in [DropReason::KeptFailing, DropReason::Elsewhere, DropReason::Shutdown] {
         failed().drop_timer(reason).breaks(Rule::Reason);
     }
@@ -273,8 +342,16 @@ fn the_oracle_rejects_a_timer_that_does_not_outlive_a_failure() {
         story.history.totals[0].failures += 1;
         story.then(failure(Step::Message))
     };
-    rings(revoked().pass(100).restart().pass(400)).assert_valid();
-    revoked().pass(110).breaks(Rule::OnTime);
+    rings(revoked().pass(500).restart()).assert_valid();
+    revoked().pass(510).breaks(Rule::OnTime);
+
+    // A stop that the failure has preceded does not end it.
+    let asked = || {
+        let story = Story::with_timer().send().begin().then(StopAsked { id: 9, to: KEY });
+        story.fail(Step::Message).then(StopEnded { id: 9, found: None })
+    };
+    rings(asked().pass(500).restart()).assert_valid();
+    asked().pass(510).breaks(Rule::OnTime);
 
     // A failed run is repeated after a backoff, even if a message starts the successor at once.
     let failed =
@@ -293,7 +370,7 @@ fn the_oracle_rejects_a_timer_that_is_not_given_up_after_an_hour() {
         };
         let fails_for = |time| {
             let mut story = Story::with_timer().pass(500).send().begin().fail(Step::Message);
-            story = attempt(story);
+            story = attempt(story.pass(100));
             let since = story.now;
             while story.now - since < time {
                 story.now += (story.now - since).clamp(ms(100), secs(10));
@@ -315,15 +392,14 @@ fn the_oracle_rejects_a_timer_that_outlives_a_stop() {
     };
     let begun = || Story::with_timer().send().begin();
     let ask = StopAsked { id: 9, to: KEY };
-    let end = |found| StopEnded { id: 9, found };
     rings(begun().fail(Step::Message)).assert_valid();
 
     let stopped = Story::with_timer().stop(StopReason::Requested);
     let failed_to_stop = Story::with_timer().begin_stop(StopReason::Requested).fail(Step::Stop);
     let wanted_to = begun().ask(Request::Stop).succeed(Step::Message).fail(Step::Waiting);
-    let was_asked = begun().then(ask.clone()).fail(Step::Message).then(end(None));
-    let in_backoff = begun().fail(Step::Message).then(ask).then(end(Some(false)));
-    for story in [stopped, failed_to_stop, wanted_to, was_asked, in_backoff] {
+    let in_backoff =
+        begun().fail(Step::Message).then(ask).then(StopEnded { id: 9, found: Some(false) });
+    for story in [stopped, failed_to_stop, wanted_to, in_backoff] {
         rings(story).breaks(Rule::Timer);
     }
     let stopped = Story::with_timer().close().stop(StopReason::Shutdown);
@@ -334,8 +410,8 @@ fn the_oracle_rejects_a_timer_that_outlives_a_stop() {
 fn the_oracle_rejects_an_eviction_or_an_idle_stop_with_a_timer() {
     for reason in [StopReason::Evicted, StopReason::Idle] {
         Story::with_timer().stop(reason).always_breaks(Rule::Timer);
-        let inherited = Story::with_timer().send().begin().fail(Step::Message).restart();
-        inherited.stop(reason).breaks(Rule::Timer);
+        let inherited = Story::with_timer().send().begin().fail(Step::Message);
+        inherited.pass(500).restart().stop(reason).breaks(Rule::Timer);
     }
 }
 
@@ -369,7 +445,7 @@ fn the_oracle_rejects_a_shutdown_that_does_not_keep_its_schedule() {
     let cancelled = |millis| {
         let mut story = stopping().pass(millis);
         story.history.totals[0].failures += 1;
-        story.then(Reported { of: KEY, step: Step::Stop, is_cancelled: true })
+        story.then(Reported { of: KEY, step: Step::Stop, is_cancelled: true, was_full: false })
     };
     cancelled(1_000).end_shutdown(1, Losses::default()).assert_valid();
     cancelled(990).end_shutdown(1, Losses::default()).breaks(Rule::Shutdown);
