@@ -16,6 +16,7 @@ use crate::panics::contain;
 
 impl<A: Actor> Set<A> {
     /// Ends the instance of a mailbox if `is_meant`. Then starts a successor, or removes the mailbox.
+    #[expect(clippy::too_many_lines, reason = "the order of the steps is the protocol")]
     pub(super) fn end_if(
         self: &Arc<Self>,
         mailbox: &Arc<Mailbox<A>>,
