@@ -72,5 +72,6 @@ async fn a_stalled_worker_keeps_no_job_after_its_timeout() {
     let _stalled = Vec::from_iter((0..STALLED).map(|_| stall(worker.next().timeout(2 * TERM))));
     let next = stall(worker.next());
     jobs.push("first", "").await.unwrap();
-    timeout(LIMIT, next).await.expect("a stalled request has kept the job").unwrap();
+    let claim = timeout(LIMIT, next).await.expect("a stalled request has kept the job");
+    assert_eq!(claim.unwrap().attempt(), 1);
 }
