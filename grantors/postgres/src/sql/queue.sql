@@ -197,7 +197,11 @@ $leasehold$;
 CREATE OR REPLACE FUNCTION {schema}.cancel_removal(queue text, of_key text, of_due timestamptz) RETURNS boolean
 LANGUAGE plpgsql AS $leasehold$
 BEGIN
-    DELETE FROM {schema}.pending_removal r WHERE r.space = queue AND r.key = of_key;
+    DELETE FROM {schema}.pending_removal r WHERE r.space = queue AND r.key = of_key AND r.due = of_due;
+    IF FOUND THEN
+        -- `promote` sees that row until this commits. Make it skip the rerun, or wait for the removal that it leaves.
+        PERFORM FROM {schema}.follow_up f WHERE f.space = queue AND f.key = of_key FOR UPDATE;
+    END IF;
     DELETE FROM {schema}.follow_up f WHERE f.space = queue AND f.key = of_key AND f.due = 'infinity';
     RETURN of_due = 'infinity';
 END

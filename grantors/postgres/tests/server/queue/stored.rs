@@ -129,6 +129,32 @@ async fn a_removal_that_commits_after_the_run_still_ends_the_repeats() {
 }
 
 #[tokio::test]
+async fn a_push_undoes_a_removal_although_a_rerun_is_promoted_beside_it() {
+    let [user, worker] = Session::open("pushing_after_removal").await;
+    let remove =
+        format!("SELECT push('', 'k', ''), take({HOLDER}), rerun('', 'k', ''), remove('', 'k')");
+    let end_run = format!("SELECT report('repeat', {HOLDER})");
+    let push = "SELECT try_push('', 'k', '')";
+    let repeats = async || {
+        worker.run(&format!("SELECT take({WAITER}), report('repeat', {WAITER})")).await;
+        worker.get("SELECT remove('', 'k') IS NOT NULL").await
+    };
+    for level in ISOLATION_LEVELS {
+        worker.run(&remove).await;
+        assert_eq!(user.get(&format!("BEGIN ISOLATION LEVEL {level}; {push}")).await, "exists");
+        worker.run(&end_run).await;
+        user.run("COMMIT").await;
+        assert_eq!(repeats().await, "t", "{level}");
+    }
+
+    // The promotion begins first, and commits last.
+    worker.run(&remove).await;
+    worker.run(&format!("BEGIN; {end_run}")).await;
+    assert_eq!(worker.run_once_awaited("COMMIT", user.get(push)).await, "exists");
+    assert_eq!(repeats().await, "t");
+}
+
+#[tokio::test]
 async fn a_removal_does_not_outlive_its_job() {
     let [session] = Session::open("removing_once").await;
     let remove = format!("SELECT push('', 'k', 'old'), take({HOLDER}), remove('', 'k')");
