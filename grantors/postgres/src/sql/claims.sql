@@ -60,7 +60,9 @@ DECLARE
     job record;
     first_failure timestamptz;
 BEGIN
-    SELECT i.space, i.key, i.max_attempts = 20 AS has_default_limit INTO job FROM {schema}.item i WHERE i.ctid = place;
+    SELECT i.space, i.key, i.max_attempts = 20 AS has_default_limit,
+            CASE WHEN kind = 'defer' THEN hashtextextended(i.item, 0) END AS hash
+        INTO job FROM {schema}.item i WHERE i.ctid = place;
     IF kind IN ('retry', 'lose') THEN
         IF job.has_default_limit THEN
             kind := 'repeat';
@@ -74,15 +76,16 @@ BEGIN
     END IF;
     -- The item is deferred. If its last deferral has given it its old place, this one continues that history.
     time_us := time_us + (date_part('epoch', at) * 1000000)::bigint;
-    INSERT INTO {schema}.deferral AS d (space, key, due, since, undecodable_since)
+    INSERT INTO {schema}.deferral AS d (space, key, due, since, undecodable_since, undecodable_hash)
         VALUES (
             job.space, job.key, timestamptz 'epoch' + time_us * interval '1 microsecond',
-            timestamptz 'epoch' + old_place_us * interval '1 microsecond', CASE WHEN kind = 'defer' THEN at END)
+            timestamptz 'epoch' + old_place_us * interval '1 microsecond', CASE WHEN kind = 'defer' THEN at END, job.hash)
         ON CONFLICT (space, key) DO UPDATE SET
             due = excluded.due,
             since = CASE WHEN d.due = excluded.since THEN d.since ELSE excluded.since END,
-            undecodable_since = CASE WHEN d.due = excluded.since AND kind = 'defer'
-                THEN coalesce(d.undecodable_since, at) ELSE excluded.undecodable_since END
+            undecodable_since = CASE WHEN d.due = excluded.since AND d.undecodable_hash = excluded.undecodable_hash
+                THEN d.undecodable_since ELSE excluded.undecodable_since END,
+            undecodable_hash = excluded.undecodable_hash
         RETURNING d.undecodable_since INTO first_failure;
     answer := CASE WHEN kind = 'postpone' THEN 'postponed' END;
     kind := CASE WHEN first_failure + bound_us * interval '1 microsecond' <= at THEN 'bury' ELSE 'restore' END;

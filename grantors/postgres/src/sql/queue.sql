@@ -96,6 +96,8 @@ CREATE TABLE IF NOT EXISTS {schema}.deferral (
     since timestamptz NOT NULL,
     -- Since when no worker could decode it.
     undecodable_since timestamptz,
+    -- Of the text that failed to decode. A rerun can replace that, and keep `due`.
+    undecodable_hash bigint,
     PRIMARY KEY (space, key)
 );
 

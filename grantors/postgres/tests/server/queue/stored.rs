@@ -89,8 +89,13 @@ async fn batches_leave_an_undecodable_job_for_a_day_and_then_report_its_burial()
     assert!(dead.last_error.unwrap().starts_with("the item cannot be decoded"));
     assert_eq!(reports.try_iter().count(), 1);
 
-    // Neither an unburied job nor a new one inherits that time.
-    for renewal in ["SELECT unbury('', 'k')", "SELECT remove('', 'k'), push('', 'k', 'garbage')"] {
+    // Neither an unburied job nor a new one inherits that time. A rerun takes the place of a ready item.
+    for renewal in [
+        "SELECT unbury('', 'k')",
+        "SELECT remove('', 'k'), push('', 'k', 'garbage')",
+        "SELECT rerun('', 'k', 'other garbage')",
+    ] {
+        until(&session.0, "SELECT FROM item WHERE due <= now() OR due = 'infinity'").await;
         session.run(&format!("{pass}; {pass}; {renewal}")).await;
         assert_eq!(run_briefly().await, [], "{renewal}");
     }
