@@ -83,8 +83,9 @@ impl<A: Actor> Set<A> {
         let now = Instant::now();
         let streaks = state.streaks.get_or_insert_default();
         let failing_for = streaks.record_failure(step, state.timer, now);
-        // A shutdown has no time for more than the shortest backoff.
-        let delay = backoff(if self.is_closed() { Duration::ZERO } else { failing_for }, hash);
+        // A shutdown has no time for more than the shortest backoff. If its future is dropped, the set outlives the grace.
+        let is_in_grace = self.grace.end().is_some_and(|end| now <= end);
+        let delay = backoff(if is_in_grace { Duration::ZERO } else { failing_for }, hash);
 
         // 1. The timer. If it has failed itself, it waits even if a message starts the successor earlier.
         let mut dropped_timer = None;

@@ -2,7 +2,7 @@
 
 use leasehold_actors::DropReason::{KeptFailing, Shutdown};
 use leasehold_actors::{Actors, CallError, Context, Format, Step};
-use tokio::time::{Duration, Instant, sleep};
+use tokio::time::{Duration, Instant, sleep, timeout};
 
 use crate::harness::{
     Act, Event, LeaseClock, Probe, TERM, assert_matches, build, builder, ms, paused, paused_for,
@@ -415,6 +415,25 @@ fn a_shutdown_notices_the_end_of_a_long_outage_within_the_shortest_backoff() {
             assert_eq!(actors.shared().saved("a"), 100);
             assert!(origin.elapsed() <= recovery + ms(101), "{:?}", origin.elapsed());
         }
+    });
+}
+
+#[test]
+fn a_start_backs_off_again_after_the_grace_of_a_shutdown_that_was_dropped() {
+    paused(async {
+        let actors = in_an_outage(probes(), 3);
+        sleep(secs(15)).await;
+        timeout(secs(1), actors.shutdown(secs(10))).await.unwrap_err();
+        sleep(secs(10)).await;
+
+        let before = actors.stats().starts;
+        sleep(secs(600)).await;
+        let starts = actors.stats().starts - before;
+        assert!(starts <= 120, "{starts}");
+
+        actors.shared().script("a", Step::Start, Act::Nothing);
+        sleep(secs(11)).await;
+        assert_eq!(actors.shared().saved("a"), 3);
     });
 }
 
