@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::{Arc, Weak};
 
 use futures_util::future::select;
-use leasehold::{Cause, Ends};
+use leasehold::{Cause, Ends, Key};
 use tokio::sync::Notify;
 use tokio::time::sleep_until;
 
@@ -32,7 +32,7 @@ pub(super) async fn run<A: Actor>(set: Weak<Set<A>>, ends: Ends<A::Key>) {
 /// Ends each instance whose lease is lost, and notifies `expiry` if it may be blocking a worker.
 async fn end_lost_instances<A: Actor>(set: &Weak<Set<A>>, mut ends: Ends<A::Key>, expiry: &Notify) {
     let mut losses = 0;
-    while let Some(event) = ends.recv_async().await {
+    while let Some(event) = next_end(&mut ends).await {
         if event.cause == Cause::Released {
             // Spend no budget. Any number of instances can stop between two turns, and an expiry waits behind them all.
             contain(move || drop(event));
@@ -54,6 +54,14 @@ async fn end_lost_instances<A: Actor>(set: &Weak<Set<A>>, mut ends: Ends<A::Key>
         if losses == 0 {
             poll_fn(poll_budget).await;
         }
+    }
+}
+
+/// Returns the next end, and yields only if there is none. `recv_async` alone would fall behind on a busy executor.
+async fn next_end<K: Key>(ends: &mut Ends<K>) -> Option<leasehold::End<K>> {
+    match ends.try_recv() {
+        None => ends.recv_async().await,
+        buffered => buffered,
     }
 }
 
