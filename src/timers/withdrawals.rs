@@ -23,9 +23,14 @@ pub(crate) struct Withdrawals(AtomicU64);
 impl Withdrawals {
     /// Records that a task has run at `now`, and found that its request has timed out at `tick`.
     pub(super) fn note_timeout(&self, tick: u64, now: u64, rate: TickRate) {
-        let postponement = (now - tick).saturating_mul(2).min(rate.ticks_floor(POSTPONEMENT_MAX));
-        // Relaxed: a hint. It is not a maximum, so that it recovers from a clock that steps back.
-        self.0.store(now.saturating_add(postponement), Ordering::Relaxed);
+        let latest = now.saturating_add(rate.ticks_floor(POSTPONEMENT_MAX));
+        let until = now.saturating_add((now - tick).saturating_mul(2)).min(latest);
+        // A punctual task does not cancel what a late one has recorded. A tick after `latest` is from before the clock
+        // stepped back.
+        // Relaxed, both: a hint.
+        if !(until..=latest).contains(&self.0.load(Ordering::Relaxed)) {
+            self.0.store(until, Ordering::Relaxed);
+        }
     }
 
     /// Returns the tick to which the withdrawals that are due now are postponed, if they are.

@@ -125,23 +125,38 @@ fn a_probe_that_puts_an_executor_behind_causes_no_other() {
     });
 }
 
-/// The first waiter is always a millisecond from its timeout, and the executor is ten behind.
+/// The first waiter is always a millisecond from its timeout, and the executor is ten behind. `beside` runs after each step.
+fn assert_granted_in_overload(queue: &Queue, mut beside: impl FnMut()) {
+    let step = Duration::from_millis(1);
+    let mut executor = Executor::new(queue, 10);
+    let mut grants_before = 0;
+    for steps in 0..1_200 {
+        if steps == 200 {
+            grants_before = executor.grants;
+        }
+        for _ in 0..=queue.slots {
+            executor.spawn(Ask { timeout: Some(50 * step), ..ASK });
+        }
+        executor.run(step, usize::MAX);
+        beside();
+    }
+    // That is one for each time that the executor catches up.
+    assert!(executor.grants - grants_before >= 90, "{}", executor.grants - grants_before);
+}
+
 #[test]
 fn an_overloaded_key_is_still_granted_although_each_offer_is_about_to_time_out() {
+    queues::with_one_place(&|queue| assert_granted_in_overload(&queue, || ()));
+}
+
+#[test]
+fn an_overloaded_key_is_still_granted_while_the_tasks_of_another_executor_time_out_punctually() {
     queues::with_one_place(&|queue| {
-        let step = Duration::from_millis(1);
-        let mut executor = Executor::new(&queue, 10);
-        let mut grants_before = 0;
-        for steps in 0..1_200 {
-            if steps == 200 {
-                grants_before = executor.grants;
-            }
-            for _ in 0..=queue.slots {
-                executor.spawn(Ask { timeout: Some(50 * step), ..ASK });
-            }
-            executor.run(step, usize::MAX);
-        }
-        // That is one for each time that the executor catches up.
-        assert!(executor.grants - grants_before >= 90, "{}", executor.grants - grants_before);
+        let ask = Ask { timeout: Some(Duration::from_micros(500)), ..ASK };
+        let mut punctual = Vec::new();
+        assert_granted_in_overload(&queue, || {
+            punctual.retain_mut(|request| queue.run(request).is_none());
+            punctual.extend(queue.ask(ask).err());
+        });
     });
 }
