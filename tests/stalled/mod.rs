@@ -74,6 +74,28 @@ fn the_bound_holds_if_the_stalled_waiters_time_out_one_by_one() {
     }
 }
 
+/// A table removes empty queues to make room for those of other keys.
+#[test]
+fn the_bound_holds_if_waiters_join_behind_an_offer_while_other_keys_are_busy() {
+    for tier in ALL_TIERS {
+        let world = World::of(tier);
+        let ann = world.holder("ann");
+        let held = world.acquire("bob", 1);
+        let _heir = Task::waiting(ann.acquire(1));
+        drop(held);
+        let busy = |key| (world.acquire("bob", key), Task::waiting(ann.acquire(key)));
+        let _busy = Vec::from_iter((2..100).map(busy));
+
+        let _stalled = [(); 24].map(|()| Task::waiting(ann.acquire(1)));
+        let mut healthy = Task::waiting(ann.acquire(1));
+        let is_granted = (0..64).any(|_| {
+            world.jump(RECLAIMED / 32);
+            healthy.is_woken() && healthy.run().is_some()
+        });
+        assert!(is_granted, "{tier:?}");
+    }
+}
+
 #[test]
 fn no_key_goes_to_a_request_that_has_timed_out() {
     queues::all(&|queue| {

@@ -198,13 +198,17 @@ impl Queues {
         self.by_identity.get(&identity).copied()
     }
 
-    /// Checks the next few queues, and removes those that are empty and no orphans.
+    /// Checks the next few queues, and removes those that are empty and no orphans. One with an offer stays, so that the
+    /// lapse of that probes the waiters that join meanwhile.
     fn purge(&mut self) {
         for _ in 0..PURGE_STEPS {
             count_step();
             let index = self.purge_from % self.queues.capacity();
             self.purge_from = index + 1;
-            let empty = self.queues.get(index).filter(|queue| queue.len == 0);
+            let has_offer = |queue: &Queue| {
+                self.waiters.offer(queue.heir).is_some_and(|it| it.identity() == queue.identity)
+            };
+            let empty = self.queues.get(index).filter(|queue| queue.len == 0 && !has_offer(queue));
             if empty.is_some_and(|queue| self.by_identity.remove(&queue.identity).is_some()) {
                 self.queues.remove(index);
             }
