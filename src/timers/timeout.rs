@@ -57,7 +57,10 @@ impl Timeout {
 
     /// Returns the deadline for a thread that blocks now. [`poll`](Self::poll) stays pending from here on.
     pub(crate) fn take_deadline(&mut self) -> Option<Instant> {
-        self.limit.take().and_then(|limit| time::now().checked_add(limit))
+        let limit = self.limit.take()?;
+        // If a task has waited before, its timer would withdraw the request, and wake only that task.
+        self.stage = Stage::default();
+        time::now().checked_add(limit)
     }
 
     /// Starts the timeout of a task unless it runs, and returns its tick. The caller has the task woken then.

@@ -4,12 +4,16 @@ mod behind;
 mod queues;
 mod simulation;
 
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Waker};
+use std::thread;
 use std::time::Duration;
 
 use leasehold::AcquireError;
 
 use self::queues::{ASK, Ask, Held, Queue, Request, STEP, TERM};
-use crate::support::{ALL_TIERS, LIMIT, RECLAIMED, TICK, Task, World};
+use crate::support::{ALL_TIERS, LIMIT, RECLAIMED, TICK, Task, Wakes, World};
 
 /// A request of another process, if the queue has one.
 const HEALTHY: Ask = Ask { process: 1, ..ASK };
@@ -94,6 +98,27 @@ fn the_bound_holds_if_waiters_join_behind_an_offer_while_other_keys_are_busy() {
         });
         assert!(is_granted, "{tier:?}");
     }
+}
+
+#[test]
+fn a_thread_that_takes_over_the_wait_of_a_task_is_not_withdrawn_unnoticed() {
+    let timeout = Duration::from_secs(60);
+    let world = World::shared();
+    let held = world.leases.holder("bob", 2 * timeout).acquire(1).wait().unwrap();
+    let mut request = world.holder("ann").acquire(1).timeout(timeout);
+    let task = Arc::new(Wakes::default());
+    let waker = Waker::from(task.clone());
+    assert!(Pin::new(&mut request).poll(&mut Context::from_waker(&waker)).is_pending());
+
+    // The thread waits once the request has dropped a waker of the task.
+    let wakers = Arc::strong_count(&task);
+    let waiter = thread::spawn(move || request.wait());
+    while Arc::strong_count(&task) == wakers {
+        thread::yield_now();
+    }
+    world.jump(timeout + TICK);
+    drop(held);
+    assert!(waiter.join().unwrap().is_ok());
 }
 
 #[test]
