@@ -243,7 +243,7 @@ pub struct Changes<T> {
 
 impl<T: 'static> Changes<T> {
     pub(super) fn new(source: impl Source<T> + 'static) -> Self {
-        Self { source: Box::new(source), budget: Budget::default() }
+        Self { source: Box::new(source), budget: Budget::timed() }
     }
 
     /// Returns the changes as another type.
@@ -311,7 +311,7 @@ impl<T> Changes<T> {
 
     /// Waits for the next change, on any executor. Returns `None` once the stream has ended.
     ///
-    /// While it works off a backlog, it yields to the executor after every 16 changes.
+    /// While it works off a backlog, it yields to the executor about once a millisecond, after at least 16 changes.
     ///
     /// # Cancel safety
     ///

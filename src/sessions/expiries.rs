@@ -46,7 +46,7 @@ impl<K: Key, V> Expiries<K, V> {
             engine: Arc::downgrade(&table.engine),
             room: table.room.clone(),
             waker: None,
-            budget: Budget::default(),
+            budget: Budget::timed(),
         }
     }
 
@@ -56,7 +56,7 @@ impl<K: Key, V> Expiries<K, V> {
 
     /// Waits for the next expiry, on any executor. Returns `None` at the end of the stream.
     ///
-    /// While it works off a backlog, it yields to the executor after every 16 expiries.
+    /// While it works off a backlog, it yields to the executor about once a millisecond, after at least 16 expiries.
     ///
     /// # Cancel safety
     ///

@@ -1,6 +1,7 @@
 //! A task that works off the backlog of a receiver lets the other tasks of its thread run.
 
 use std::cell::Cell;
+use std::thread;
 use std::time::Duration;
 
 use leasehold::Sessions;
@@ -14,13 +15,14 @@ use crate::support::{TERM, Task, World};
 
 const BACKLOG: u64 = 2_000;
 
-/// Asserts that a task receives the whole backlog, and only a few items in each poll.
+/// Asserts that a task that spends 100 µs on each item receives the whole backlog, and only a few items in each poll.
 #[track_caller]
 fn assert_yields(mut receive: impl AsyncFnMut() -> bool) {
     let received = Cell::new(0);
     let mut task = Task::new(async {
         while received.get() < BACKLOG {
             assert!(receive().await);
+            thread::sleep(Duration::from_micros(100));
             received.set(received.get() + 1);
         }
     });
@@ -98,12 +100,40 @@ fn a_shard_member_yields() {
     assert_yields(async || member.recv_async().await.map(|shard| held.push(shard)).is_some());
 }
 
+/// On a busy executor, a receiver gets one poll while each other task can end a lease.
+#[test]
+fn a_quick_receiver_keeps_up_with_many_tasks() {
+    const TASKS: u64 = 32;
+    let world = World::new();
+    let mut ends = world.leases.ends();
+    let received = Cell::new(0);
+    let mut task = Task::new(async {
+        while ends.recv_async().await.is_some() {
+            received.set(received.get() + 1);
+        }
+    });
+    for _ in 0..BACKLOG / TASKS {
+        (0..TASKS).for_each(|key| drop(world.acquire("ann", key)));
+        assert!(task.poll().is_none());
+    }
+    // A poll in which the thread is preempted ends early, and the next ones catch up.
+    assert!(received.get() > BACKLOG * 3 / 4, "{} of {BACKLOG}", received.get());
+}
+
 #[test]
 fn a_receive_that_is_cancelled_as_it_yields_loses_nothing() {
     let world = World::shared();
     let mut ends = subscription(&world);
-    let polls = (0..2 * BACKLOG).filter_map(|_| Task::new(ends.recv_async()).poll().flatten());
-    assert!(polls.map(|end| end.key).eq(0..BACKLOG));
+    let mut keys = Vec::new();
+    let mut yields = 0;
+    while keys.len() < BACKLOG as usize && yields < BACKLOG {
+        match Task::new(ends.recv_async()).poll() {
+            Some(end) => keys.push(end.unwrap().key),
+            None => yields += 1,
+        }
+        thread::sleep(Duration::from_micros(10));
+    }
+    assert!(yields > 0 && keys.into_iter().eq(0..BACKLOG));
 }
 
 #[test]

@@ -34,7 +34,7 @@ pub struct Ends<K = String> {
 impl<K: Key> Ends<K> {
     pub(in crate::leases) fn new(readers: &Readers<K>, capacity: usize, flags: &Flags) -> Self {
         let (shared, index) = readers.add(capacity, flags);
-        Self { shared, index, budget: Budget::default() }
+        Self { shared, index, budget: Budget::timed() }
     }
 }
 
@@ -74,7 +74,7 @@ impl<K> Ends<K> {
 
     /// Waits for the next event, on any executor. Returns `None` once the stream is closed and empty.
     ///
-    /// While it works off a backlog, it yields to the executor after every 16 events.
+    /// While it works off a backlog, it yields to the executor about once a millisecond, after at least 16 events.
     ///
     /// # Cancel safety
     ///

@@ -93,7 +93,7 @@ pub struct Subscription<K> {
 
 impl<K> Subscription<K> {
     pub(crate) fn new(mailbox: Arc<Mailbox<K>>, table: Arc<Closed>) -> Self {
-        Self { mailbox, table, budget: Budget::default() }
+        Self { mailbox, table, budget: Budget::timed() }
     }
 
     /// Blocks the thread until the next event. Returns `None` once the stream is closed and empty.
@@ -130,7 +130,7 @@ impl<K> Subscription<K> {
     /// Waits for the next event, on any executor. Returns `None` once the stream is closed and empty.
     ///
     /// The thread that ends the next lease wakes the task.
-    /// While it works off a backlog, it yields to the executor after every 16 events.
+    /// While it works off a backlog, it yields to the executor about once a millisecond, after at least 16 events.
     ///
     /// # Cancel safety
     ///
