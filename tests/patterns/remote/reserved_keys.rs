@@ -5,7 +5,7 @@ use leasehold::{AcquireError, Leases};
 use super::*;
 
 const OF_POOLS: [&str; 5] =
-    ["shared/docs/7", "shared/docs/gate", "shared/a/b/0", "permit/gpu/0", "permit/gpu/gate"];
+    ["shared/docs/7", "shared/docs/gate", "shared/a/b/63", "permit/gpu/0", "permit/gpu/gate"];
 const OF_NAMES: [&str; 6] = [
     "registry/services/1",
     "registry/services/a/b",
@@ -61,7 +61,9 @@ fn keys_that_only_resemble_reserved_ones_are_granted() {
     let (_cluster, [process]) = cluster(0);
     let me = process.leases().holder("ann", LONG);
     let similar = ["shared", "shared/docs", "shared/docs/readme", "registry/mail", "scopes/a/b"];
-    for key in similar.into_iter().chain(["", "scope//a", "files/shared/docs/7"]) {
+    let no_slots = ["permit/7", "shared/gate", "shared/docs/64", "shared/docs/07", "permit/a/+1"];
+    let others = ["", "scope//a", "files/shared/docs/7", "election/2024/results", "shards/eu/7"];
+    for key in [similar, no_slots, others].concat() {
         assert_eq!(now(me.acquire(key)).unwrap().key(), key);
     }
     // These are stored under derived keys, or not at all.
