@@ -1,9 +1,8 @@
 //! The `serde` forms of a [`Token`]: a number, or a string where a reader could round that number.
 
 use core::fmt;
-use core::num::NonZeroU64;
 
-use serde::de::{Error, Unexpected, Visitor};
+use serde::de::{Error, IgnoredAny, MapAccess, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Token;
@@ -26,15 +25,15 @@ impl<'de> Deserialize<'de> for Token {
         if deserializer.is_human_readable() {
             deserializer.deserialize_any(NumberOrString)
         } else {
-            // A binary format may not store what type comes next.
-            NonZeroU64::deserialize(deserializer).map(Self)
+            // A binary format may not store what type comes next. One that does, such as BSON, can have a string.
+            deserializer.deserialize_u64(NumberOrString)
         }
     }
 }
 
 struct NumberOrString;
 
-impl Visitor<'_> for NumberOrString {
+impl<'de> Visitor<'de> for NumberOrString {
     type Value = Token;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -52,5 +51,16 @@ impl Visitor<'_> for NumberOrString {
 
     fn visit_str<E: Error>(self, text: &str) -> Result<Token, E> {
         text.parse().map_err(|_| E::invalid_value(Unexpected::Str(text), &self))
+    }
+
+    /// Reads an XML element, which is a map whose only entry has its text, under a name such as `$text` or `#text`.
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Token, A::Error> {
+        if map.next_key::<String>()?.is_some_and(|name| name.starts_with(['$', '#'])) {
+            let text: String = map.next_value()?;
+            if map.next_key::<IgnoredAny>()?.is_none() {
+                return self.visit_str(text.trim());
+            }
+        }
+        Err(Error::invalid_type(Unexpected::Map, &self))
     }
 }

@@ -6,9 +6,9 @@ use std::fmt::Debug;
 use leasehold::metrics::Stats;
 use leasehold::table::{EndCause, EndEvent, HolderId, LeaseInfo, Waiting};
 use leasehold::{Cause, End, Holding, Token};
-use serde::de::DeserializeOwned;
-use serde::de::value::{self, I64Deserializer};
-use serde::{Deserialize, Serialize};
+use serde::de::value::{self, I64Deserializer, MapDeserializer};
+use serde::de::{DeserializeOwned, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::support::{TERM, Task, World};
 
@@ -70,6 +70,43 @@ fn a_token_is_read_from_a_number_or_a_string() {
     // Formats such as TOML have only signed integers.
     let signed = |number| Token::deserialize(I64Deserializer::<value::Error>::new(number)).ok();
     assert_eq!([7, 0, -7].map(signed), [Token::new(7), None, None]);
+}
+
+/// `quick-xml` presents `<token>7</token>` as a map.
+#[test]
+fn a_token_is_read_from_an_xml_element() {
+    let read = |entries: &[(&str, &str)]| {
+        Token::deserialize(MapDeserializer::<_, value::Error>::new(entries.iter().copied())).ok()
+    };
+    assert_eq!(read(&[("$text", "7")]), Token::new(7));
+    for entries in [&[][..], &[("$text", "0")], &[("id", "7")], &[("$text", "7"), ("id", "8")]] {
+        assert_eq!(read(entries), None, "{entries:?}");
+    }
+}
+
+/// A BSON document is built in the human-readable form, and read back from its bytes in the other one.
+#[test]
+fn a_binary_format_that_has_a_string_is_read() {
+    struct Binary(&'static str);
+
+    impl<'de> Deserializer<'de> for Binary {
+        type Error = value::Error;
+
+        fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, value::Error> {
+            visitor.visit_str(self.0)
+        }
+
+        fn is_human_readable(&self) -> bool {
+            false
+        }
+
+        serde::forward_to_deserialize_any! {
+            bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit unit_struct
+            newtype_struct seq tuple tuple_struct map struct enum identifier ignored_any
+        }
+    }
+
+    assert_eq!(Token::deserialize(Binary("9007199254740992")).ok(), Token::new(1 << 53));
 }
 
 #[test]
