@@ -4,20 +4,20 @@ mod replay;
 
 use core::time::Duration;
 use std::collections::HashMap;
-use std::time::Instant;
+use std::time::SystemTime;
 
 use ::metrics::{
     Label, Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
 };
 
 use self::replay::Replay;
+use crate::clock::wall;
 use crate::counters::measures::BOUNDS;
 use crate::id::{SourceId, TableId};
 use crate::monitor::figures::{Figure, OVERRUNS, Value};
 use crate::monitor::pool::PoolMetrics;
 use crate::monitor::queue::QueueMetrics;
 use crate::monitor::stats::Stats;
-use crate::sync::time;
 
 /// A reporter cannot tell which sources were dropped. It forgets those that were not reported for two whole periods.
 const PERIOD: Duration = Duration::from_mins(30);
@@ -63,7 +63,9 @@ pub struct Reporter {
     /// The number of reports so far.
     reports: u64,
     /// When the current period began. It ends with the first report after [`PERIOD`], so a pause in scraping is one period.
-    period_began: Instant,
+    ///
+    /// It is on the wall clock, as reading an `Instant` panics on bare WebAssembly. A step of that clock ends one period.
+    period_began: SystemTime,
     /// The number of reports before the previous period, and before the current one.
     reports_before: [u64; 2],
 }
@@ -98,7 +100,7 @@ impl Reporter {
             totals: HashMap::new(),
             sources: HashMap::new(),
             reports: 0,
-            period_began: time::now(),
+            period_began: wall::now(),
             reports_before: [0; 2],
         }
     }
@@ -146,7 +148,7 @@ impl Reporter {
         SourceId(source): SourceId,
         figures: &[(Option<&'static str>, Figure<'_>)],
     ) {
-        self.forget_old_sources(time::now());
+        self.forget_old_sources(wall::now());
         let reported = self.sources.entry((label, source)).or_default();
 
         // A known source has a lower counter only in a late snapshot. An unknown one may have been replaced.
@@ -184,8 +186,9 @@ impl Reporter {
     }
 
     /// Ends the period if it is time, and forgets the sources that neither it nor the previous one has seen.
-    fn forget_old_sources(&mut self, now: Instant) {
-        if now.duration_since(self.period_began) < PERIOD {
+    fn forget_old_sources(&mut self, now: SystemTime) {
+        let age = now.duration_since(self.period_began).unwrap_or_else(|back| back.duration());
+        if age < PERIOD {
             return;
         }
         let [before_previous, before_current] = self.reports_before;
@@ -237,6 +240,19 @@ mod tests {
         }
         scrape(&mut reporter, &lasting);
         assert_eq!(finished(&reporter), 3_100);
+    }
+
+    #[test]
+    #[cfg_attr(miri, ignore = "it has no wall clock")]
+    fn reports_end_the_periods_also_if_the_clock_was_set_back() {
+        let mut reporter = Reporter::new("jobs");
+        scrape(&mut reporter, &sources(SOURCES_KEPT + 100));
+        let now = wall::now();
+        for began in [now - 2 * PERIOD, now + 1_000 * PERIOD, now - 2 * PERIOD] {
+            reporter.period_began = began;
+            scrape(&mut reporter, &sources(1));
+        }
+        assert_eq!(reporter.sources.len(), SOURCES_KEPT + 1);
     }
 
     #[test]
