@@ -118,6 +118,20 @@ fn nor_for_a_key_in_a_borrowed_form() {
     assert_eq!(allocations, 0);
 }
 
+/// A key that has used up its stamps moves, which replaces its page.
+#[test]
+fn a_hot_key_allocates_only_when_it_moves_and_keeps_nothing() {
+    const MOVES: u64 = 30;
+    let (table, _clock) = table();
+    let grant = || drop(table.try_acquire(&1, holder(1), TERM).unwrap());
+    (0..MOVES * STAMP_MAX).for_each(|_| grant());
+    let before = BYTES.get();
+    let allocations = allocations_in(MOVES * STAMP_MAX, grant);
+    assert!(allocations <= 4 * MOVES, "{allocations} allocations");
+    // Keeping each replaced page would take about 100 kB.
+    assert!(BYTES.get() - before < 20_000, "{} bytes", BYTES.get() - before);
+}
+
 /// The memory of removed entries is used again, in whatever order entries come and go.
 #[test]
 fn inv_43_a_wheel_that_was_as_full_before_needs_none_either() {

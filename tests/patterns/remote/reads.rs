@@ -123,6 +123,34 @@ fn an_opened_read_lease_a_leader_and_a_shard_serve_without_another_round_trip() 
     assert_no_takeover(&processes, &price, &shard.stored_key().unwrap());
 }
 
+/// A process of an earlier release can still reacquire their stored keys.
+#[test]
+fn a_leader_a_shard_and_a_permit_that_serve_reads_are_pinned_at_the_grantor() {
+    let (cluster, set_filter) = filtered();
+    let pinned = Arc::new(Mutex::new(Vec::new()));
+    let seen = pinned.clone();
+    set_filter(Box::new(move |request| {
+        if matches!(&request, Request::Ask(ask) if ask.pins())
+            || matches!(&request, Request::Renew(renew) if renew.pins())
+        {
+            seen.lock().unwrap().push(request.key().clone());
+        }
+        Some(request)
+    }));
+    let process = cluster.process();
+    let leader = now(election(&process).candidate("ann", LONG).campaign(1)).unwrap();
+    let mut member = shards(&process, 1).member("ann", LONG);
+    let shard = cluster.wait(member.recv_async(), PROMISE).unwrap().unwrap();
+    let permit = now(process.leases().holder("ann", LONG).permit("price", 1)).unwrap();
+    let price = ReadLease::new();
+    price.serve(permit.as_lease(), 3).unwrap();
+    assert!(price.enter().is_ok());
+
+    for key in [leader.stored_key(), shard.stored_key(), permit.as_lease().stored_key()] {
+        assert!(pinned.lock().unwrap().contains(key.as_ref().unwrap()), "{key:?}");
+    }
+}
+
 #[test]
 fn reads_are_redirected_until_the_pin_is_stored() {
     let (cluster, [one]) = cluster(0);
