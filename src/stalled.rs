@@ -14,7 +14,7 @@
 //!
 //! An executor that is less than a term behind lets no offer lapse, and is not probed. A probe could itself put it that
 //! far behind, and so cause the next one. To prevent that, a queue does not probe while answers still arrive, or for an
-//! eighth of a term afterwards. That wait raises the worst case to 2.5 terms.
+//! eighth of a term afterwards. That wait raises the worst case to 2.5 terms, counted from the last answer.
 //!
 //! Times are in ticks, and `granted` is the length of a waiter's lease. This is plain data, which each queue keeps under its
 //! own lock. Nothing here clones, wakes or drops a waker.
