@@ -220,7 +220,8 @@ mod tests {
     }
 
     fn pass(reporter: &mut Reporter, time: Duration) {
-        reporter.forget_old_sources(reporter.period_began + time);
+        reporter.period_began -= time;
+        reporter.forget_old_sources(wall::now());
     }
 
     fn finished(reporter: &Reporter) -> u64 {
@@ -243,7 +244,6 @@ mod tests {
     }
 
     #[test]
-    #[cfg_attr(miri, ignore = "it has no wall clock")]
     fn reports_end_the_periods_also_if_the_clock_was_set_back() {
         let mut reporter = Reporter::new("jobs");
         scrape(&mut reporter, &sources(SOURCES_KEPT + 100));
