@@ -259,7 +259,7 @@ fn check_parts((first, second, third): (u64, u64, u64)) {
     let order = (incarnation, stamp).cmp(&(other_incarnation, other_stamp));
     assert_eq!(token.cmp(&other), order, "the order of {token:#x} and {other:#x}");
 
-    let holder = second % (1 << INCARNATION_BITS);
+    let holder = second & leasehold::table::HolderId::MAX;
     assert_eq!(fuzzing::holder_round_trip(stamp, holder), (stamp, holder), "a holder's field");
     assert_eq!(fuzzing::identity_round_trip(stamp, incarnation), (stamp, incarnation), "identity");
 }

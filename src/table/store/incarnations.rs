@@ -140,7 +140,7 @@ impl Incarnations {
     }
 
     /// Draws an incarnation that is larger than all earlier ones of the shard. Returns `None` if they are used up.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn draw(&self) -> Option<u64> {
         // Relaxed: the CAS confirms it.
         let mut seen = Block(self.block.load(Ordering::Relaxed));

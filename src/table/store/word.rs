@@ -27,6 +27,8 @@ pub(crate) mod session;
 
 use core::fmt;
 
+use crate::id::HolderId;
+
 /// The number of bits of a tick within a word.
 pub(crate) const TICK_BITS: u32 = 42;
 /// The largest tick of a word.
@@ -549,7 +551,7 @@ pub(crate) const fn token_parts(token: u64) -> (u64, u64) {
     (token >> STAMP_BITS, token & ((1 << STAMP_BITS) - 1))
 }
 
-/// Packs a slot's `holder` field: `[stamp 13 | holder id 51]`. The id is 0 if the grant of that stamp has no holder.
+/// Packs a slot's `holder` field: `[stamp 13 | unused 5 | holder id 46]`. The id is 0 if the grant of that stamp has no holder.
 #[inline]
 pub(crate) const fn holder_bits(stamp: u64, holder: u64) -> u64 {
     stamp << (64 - STAMP_BITS) | holder
@@ -558,7 +560,7 @@ pub(crate) const fn holder_bits(stamp: u64, holder: u64) -> u64 {
 /// Returns the stamp and the holder id of a `holder` field.
 #[inline]
 pub(crate) const fn holder_parts(bits: u64) -> (u64, u64) {
-    (bits >> (64 - STAMP_BITS), bits & ((1 << (64 - STAMP_BITS)) - 1))
+    (bits >> (64 - STAMP_BITS), bits & HolderId::MAX)
 }
 
 /// Packs a slot's `identity` field: `[incarnation 51 | tag 13]`. The incarnation is a number that the key gets whenever

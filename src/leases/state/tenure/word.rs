@@ -599,10 +599,10 @@ impl Word {
             let state = State(bits);
             // An indexed lease is published before its request records that its end is reported.
             must_send = state.reports_end() || state.is_indexed() && flags.is_watched();
-            let may_end = match when {
-                EndIf::Queued => state.is_queued(),
-                EndIf::Asking => state.is_asking(),
-                EndIf::AskingOrHeld => state.is_asking() || state.is_held(),
+            let may_end = if state.is_held() {
+                when == EndIf::AskingOrHeld
+            } else {
+                state.is_asking() && (when != EndIf::Queued || state.is_queued())
             };
             let sending = if must_send { SENDING } else { 0 };
             may_end.then_some(state.ended(cause).dismissed().0 | sending)
