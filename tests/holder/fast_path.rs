@@ -22,6 +22,8 @@ const DIFFERING: &[&[u64]] = &[
     &[29_923],
     // The clock steps back after an expiry: `owner` has made that final only on the fast path, or a wake-up is delayed.
     &[13_657, 18_692, 29_247],
+    // One late sweep withdraws an heir and the next waiter. If it takes the heir first, it counts one more hand-over.
+    &[350],
 ];
 
 /// Calls `test` with a script, and with whether its holders hang at the end.
