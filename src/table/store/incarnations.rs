@@ -62,8 +62,6 @@ impl Supply {
     }
 
     /// Reserves the block that follows a used-up one. Returns `None` if there are no incarnations left.
-    #[cold]
-    #[inline(never)]
     fn reserve_after(&self, used: Block) -> Option<Block> {
         let reserved: &std_atomic::AtomicU64 = match self {
             Self::Shared => &RESERVED,
@@ -143,18 +141,34 @@ impl Incarnations {
     #[inline(always)]
     pub(crate) fn draw(&self) -> Option<u64> {
         // Relaxed: the CAS confirms it.
+        let seen = Block(self.block.load(Ordering::Relaxed));
+        if !seen.is_used_up() && self.replace(seen, seen.advanced()).is_ok() {
+            return Some(seen.advanced().last());
+        }
+        self.draw_slowly()
+    }
+
+    /// Like [`draw`](Self::draw), after a race or at the end of a block.
+    #[cold]
+    #[inline(never)]
+    fn draw_slowly(&self) -> Option<u64> {
+        // Relaxed: the CAS confirms it.
         let mut seen = Block(self.block.load(Ordering::Relaxed));
         loop {
             let next =
                 if seen.is_used_up() { self.supply.reserve_after(seen)? } else { seen.advanced() };
-            // Relaxed, both: the CASes of one word have an order, and each raises it.
-            match self.block.compare_exchange(seen.0, next.0, Ordering::Relaxed, Ordering::Relaxed)
-            {
+            match self.replace(seen, next) {
                 Ok(_) => return Some(next.last()),
                 // If this thread has reserved a block, that stays unused.
                 Err(found) => seen = Block(found),
             }
         }
+    }
+
+    #[inline(always)]
+    fn replace(&self, seen: Block, next: Block) -> Result<u64, u64> {
+        // Relaxed, both: the CASes of one word have an order, and each raises it.
+        self.block.compare_exchange(seen.0, next.0, Ordering::Relaxed, Ordering::Relaxed)
     }
 
     /// Returns the last incarnation that was drawn, or 0.

@@ -44,7 +44,7 @@ pub(crate) const STAMP_MAX: u64 = if cfg!(any(leasehold_loom, leasehold_shuttle)
 } else if cfg!(leasehold_tiny) {
     7
 } else {
-    (1 << (STAMP_BITS - 1)) - 1
+    STAMP_MASK
 };
 /// The number of bits of an incarnation within a token.
 pub(crate) const INCARNATION_BITS: u32 = 64 - STAMP_BITS;
@@ -66,7 +66,8 @@ const WAITED: u64 = 0b1_0000;
 const PLAIN_MASK: u64 = STATE_MASK | FROZEN | WAITED;
 const STAMP_SHIFT: u32 = 5;
 const TICK_SHIFT: u32 = STAMP_SHIFT + WORD_STAMP_BITS;
-const STAMP_MASK: u64 = (1 << WORD_STAMP_BITS) - 1;
+/// Only the bits that a stamp fills. The compiler then knows that one below the last has a successor within them.
+const STAMP_MASK: u64 = (1 << (STAMP_BITS - 1)) - 1;
 const STAMP_ONE: u64 = 1 << STAMP_SHIFT;
 const CAUSE_MASK: u64 = 0b11;
 
