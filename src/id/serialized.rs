@@ -53,9 +53,15 @@ impl<'de> Visitor<'de> for NumberOrString {
         text.parse().map_err(|_| E::invalid_value(Unexpected::Str(text), &self))
     }
 
-    /// Reads an XML element, which is a map whose only entry has its text, under a name such as `$text` or `#text`.
+    /// Reads an XML element, which is a map of its attributes and then its text, under a name such as `$text` or `#text`.
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Token, A::Error> {
-        if map.next_key::<String>()?.is_some_and(|name| name.starts_with(['$', '#'])) {
+        let mut name: Option<String> = map.next_key()?;
+        // Skip the attributes, such as `@xmlns`.
+        while name.as_ref().is_some_and(|name| name.starts_with('@')) {
+            map.next_value::<IgnoredAny>()?;
+            name = map.next_key()?;
+        }
+        if name.is_some_and(|name| name.starts_with(['$', '#'])) {
             let text: String = map.next_value()?;
             if map.next_key::<IgnoredAny>()?.is_none() {
                 return self.visit_str(text.trim());

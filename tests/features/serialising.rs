@@ -79,9 +79,11 @@ fn a_token_is_read_from_an_xml_element() {
         Token::deserialize(MapDeserializer::<_, value::Error>::new(entries.iter().copied())).ok()
     };
     assert_eq!(read(&[("$text", "7")]), Token::new(7));
-    for entries in [&[][..], &[("$text", "0")], &[("id", "7")], &[("$text", "7"), ("id", "8")]] {
+    assert_eq!(read(&[("@xmlns", "urn:a"), ("@id", "8"), ("$text", "7")]), Token::new(7));
+    for entries in [&[][..], &[("$text", "0")], &[("@id", "7")], &[("$text", "7"), ("id", "8")]] {
         assert_eq!(read(entries), None, "{entries:?}");
     }
+    assert_eq!(read(&[("id", "7")]), None);
 }
 
 /// A BSON document is built in the human-readable form, and read back from its bytes in the other one.
