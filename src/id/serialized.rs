@@ -61,7 +61,7 @@ impl<'de> Visitor<'de> for NumberOrString {
             map.next_value::<IgnoredAny>()?;
             name = map.next_key()?;
         }
-        if name.is_some_and(|name| name.starts_with(['$', '#'])) {
+        if matches!(name.as_deref(), Some("$text" | "$value" | "#text")) {
             let text: String = map.next_value()?;
             if map.next_key::<IgnoredAny>()?.is_none() {
                 return self.visit_str(text.trim());

@@ -83,7 +83,7 @@ fn a_token_is_read_from_an_xml_element() {
     for entries in [&[][..], &[("$text", "0")], &[("@id", "7")], &[("$text", "7"), ("id", "8")]] {
         assert_eq!(read(entries), None, "{entries:?}");
     }
-    assert_eq!(read(&[("id", "7")]), None);
+    assert_eq!([read(&[("id", "7")]), read(&[("$ne", "7")])], [None, None]);
 }
 
 /// A BSON document is built in the human-readable form, and read back from its bytes in the other one.
