@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 use std::task::{Context, Waker};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::time::timeout;
 
@@ -27,7 +27,9 @@ async fn acquire_behind(name: &str, term: Duration, limit: Option<Duration>) {
     let ask = || limit.into_iter().fold(bob.acquire("key"), |it, limit| it.timeout(limit));
     let mut stalled = Vec::from_iter((0..STALLED).map(|_| stall(ask())));
     // On a slow machine, some may time out before they are queued.
-    let has_queued = async || blocked.stats().waits == STALLED || limit.is_some();
+    let asked = Instant::now();
+    let have_timed_out = || limit.is_some_and(|limit| asked.elapsed() > limit);
+    let has_queued = async || blocked.stats().waits == STALLED || have_timed_out();
     eventually("the stalled requests are queued", has_queued).await;
 
     let next = stall(healthy.holder("cid", LONG).acquire("key"));
