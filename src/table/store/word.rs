@@ -9,7 +9,7 @@
 //!
 //! - *tick*: counts from the page's base. In a leased word it is the deadline. In a vacant word it is when the resource
 //!   was last known to be in use, and its two lowest bits say how the last lease ended.
-//! - *stamp*: numbers the grants of the slot. The claim and each grant raise it by one.
+//! - *stamp*: numbers the grants of the slot. The claim and each grant raise it by one. It fills the lower 12 bits of its field.
 //! - *waited*: only a thread that has the lock of the shard's queues may end the lease or grant the resource to another
 //!   holder. The bit is set if requests wait for the resource, or did until lately. The first subscription sets it on
 //!   every lease, so that its release takes the slow path, which reports it.
