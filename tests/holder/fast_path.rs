@@ -23,7 +23,12 @@ const DIFFERING: &[&[u64]] = &[
     // The clock steps back after an expiry: `owner` has made that final only on the fast path, or a wake-up is delayed.
     &[13_657, 18_692, 29_247],
     // One late sweep withdraws an heir and the next waiter. If it takes the heir first, it counts one more hand-over.
-    &[350],
+    &[
+        350, 5_588, 5_848, 8_910, 10_947, 12_370, 17_536, 18_618, 24_158, 28_727, 29_820, 34_222,
+        34_787,
+    ],
+    // An offer lapses before a sweep has seen the request's timeout. On the fast path, its wait counts until it is polled.
+    &[7_792, 9_532, 13_652, 16_575, 20_460, 21_973, 24_943, 26_754, 36_762],
 ];
 
 /// Calls `test` with a script, and with whether its holders hang at the end.
