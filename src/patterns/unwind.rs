@@ -4,7 +4,7 @@ use core::panic::RefUnwindSafe;
 
 use super::changes::Changes;
 use super::flights::{Flights, Follower, Join, Leader};
-use super::leadership::{Campaign, Candidate, Election, FindLeader, Leadership};
+use super::leadership::{Campaign, Candidate, Election, FindLeader};
 use super::map::LeasedMap;
 use super::reads::{ReadLease, Reading};
 use super::registry::{Entry, Find, FindOrRegister, Provider, Register, Registration, Registry};
@@ -36,7 +36,6 @@ unwind_safe! {
     [V: Send + Sync + RefUnwindSafe] Election<V>;
     [V: Send + Sync + RefUnwindSafe] Candidate<V>;
     [V: Send + Sync + RefUnwindSafe] Campaign<V>;
-    [V: Send + Sync + RefUnwindSafe] Leadership<V>;
     [V: Send + Sync + RefUnwindSafe] FindLeader<V>;
 
     [] Shards;

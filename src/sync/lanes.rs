@@ -6,13 +6,11 @@
 
 use core::cell::Cell;
 
-use crossbeam_utils::CachePadded;
-
 #[cfg(feature = "_test_hooks")]
 use crate::sync::std_once::OnceLock;
-use crate::sync::{Lock, LockGuard, locals, thread_number};
+use crate::sync::{locals, thread_number};
 
-/// The number of lanes of holders, outboxes and lookups.
+/// The number of lanes of holders and outboxes.
 pub(crate) const LANES: usize =
     if cfg!(any(leasehold_loom, leasehold_shuttle, miri)) { 2 } else { 32 };
 
@@ -27,8 +25,6 @@ pub(crate) enum Lanes {
     RosterCaches,
     Outboxes,
     SessionCells,
-    /// Of the leader of an election.
-    Lookups,
     /// The last one: `KINDS` counts up to it.
     ReadLeases,
 }
@@ -48,17 +44,6 @@ impl Lanes {
     pub(crate) fn current(self, count: usize) -> usize {
         let lane = CHOSEN.with(|chosen| chosen[self as usize].get());
         if lane < count { lane } else { self.choose_first(count) % count }
-    }
-
-    /// Locks the calling thread's lane.
-    #[inline]
-    pub(crate) fn lock<T>(self, lanes: &[CachePadded<Lock<T>>; LANES]) -> LockGuard<'_, T> {
-        let lane = &lanes[self.current(LANES)];
-        lane.try_lock().unwrap_or_else(|| {
-            // Another thread uses this lane, so later calls go to another one.
-            self.leave(LANES);
-            lane.lock()
-        })
     }
 
     #[cold]

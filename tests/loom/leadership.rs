@@ -118,7 +118,7 @@ fn lookups_against_a_proclamation() {
     });
 }
 
-/// A lookup races with the resignation, and leaves no copy that keeps the value alive.
+/// A lookup races with the resignation, and leaves no reference that keeps the value alive.
 #[test]
 fn a_lookup_against_the_resignation() {
     explore(2, &["found", "none"], |outcomes| {

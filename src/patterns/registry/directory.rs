@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::entry::{Change, Entry, Event};
 use super::mirror::{Entries, Mirror};
 use super::overdue::Overdue;
-use super::store::Store;
+use super::store::{OnlyEntry, Store};
 use crate::collections::key_index::EntryId;
 use crate::key::Key;
 use crate::leases::{Cause, Leases};
@@ -273,6 +273,14 @@ impl<K: Key, V> RegistryDirectory<K, V> {
         let now = self.leases.time();
         self.state.lock().overdue.shrink_to_fit(now);
         self.leases.shrink_to_fit();
+    }
+}
+
+impl<V> RegistryDirectory<(), V> {
+    /// Returns the only entry, if its lease is valid.
+    #[inline]
+    pub(super) fn only_valid(&self) -> Option<OnlyEntry<V>> {
+        self.store.only_entry().filter(|entry| entry.lease().check().is_ok())
     }
 }
 

@@ -57,6 +57,7 @@ pub use find::{Find, FindError};
 pub use find_or_register::{FindOrRegister, FoundOrRegistered};
 pub(super) use mirror::KeyFormat;
 pub use provider::{Provider, Register, Registration};
+pub(super) use store::OnlyEntry;
 
 /// A map in which each entry has one owner, and is removed when that owner's lease ends. Clones share the registry.
 ///
@@ -461,6 +462,14 @@ impl<K: Key, V: Send + Sync + 'static> Registry<K, V> {
     pub fn close(&self) -> Reply<Result<(), Unreachable>> {
         self.owners.directory.close();
         self.owners.directory.leases.close()
+    }
+}
+
+impl<V: Send + Sync + 'static> Registry<(), V> {
+    /// Like [`get`](Self::get), but threads that call it share no lock and no reference count.
+    #[inline]
+    pub(super) fn get_only(&self) -> Option<OnlyEntry<V>> {
+        self.owners.directory.only_valid()
     }
 }
 

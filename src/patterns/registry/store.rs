@@ -10,6 +10,7 @@
 use core::borrow::Borrow;
 use core::hash::{BuildHasher, Hash};
 use core::mem;
+use core::ops::Deref;
 
 use crossbeam_utils::CachePadded;
 
@@ -21,6 +22,8 @@ use crate::key::hasher::DefaultHashBuilder;
 use crate::leases::Watch;
 use crate::mem::boxed::boxed_slice;
 use crate::patterns::striped::mix;
+use crate::sync::std_arc::Arc;
+use crate::sync::swap::{ArcSwapOption, Guard};
 use crate::sync::{IS_MODEL, Lock};
 
 const STRIPE_BITS: u32 = if IS_MODEL { 1 } else { 6 };
@@ -31,6 +34,8 @@ type Stripe<K, V> = Lock<SplitTable<Stored<K, V>>>;
 pub(super) struct Store<K: Key, V> {
     hasher: DefaultHashBuilder,
     stripes: Box<[CachePadded<Stripe<K, V>>]>,
+    /// If there is only one key, its entry once more, for lookups that share no lock and no reference count.
+    only: Option<ArcSwapOption<Entry<K, V>>>,
 }
 
 struct Stored<K: Key, V> {
@@ -58,7 +63,8 @@ impl<K: Key, V> Store<K, V> {
     pub(super) fn new() -> Self {
         let new_stripe = |_| CachePadded::new(Lock::new(SplitTable::default()));
         let stripes = boxed_slice(Self::STRIPES, &new_stripe);
-        Self { hasher: DefaultHashBuilder::default(), stripes }
+        let only = (Self::STRIPES == 1).then(ArcSwapOption::empty);
+        Self { hasher: DefaultHashBuilder::default(), stripes, only }
     }
 
     #[inline]
@@ -130,7 +136,9 @@ impl<K: Key, V> Store<K, V> {
 
     #[inline]
     pub(super) fn insert(&self, id: EntryId, entry: Entry<K, V>) {
-        self.stripe(id.hash).lock().insert(id.hash, Stored::new(id, entry));
+        let mut stripe = self.stripe(id.hash).lock();
+        self.set_only(Some(&entry));
+        stripe.insert(id.hash, Stored::new(id, entry));
     }
 
     /// Replaces the present entry `former` in one step, so that no lookup finds neither. Returns that entry.
@@ -139,6 +147,7 @@ impl<K: Key, V> Store<K, V> {
         let mut stripe = self.stripe(id.hash).lock();
         let (_, stored) =
             stripe.find_mut(id.hash, has_id(former)).expect("the caller has found it");
+        self.set_only(Some(&entry));
         mem::replace(stored, Stored::new(id, entry)).entry
     }
 
@@ -154,12 +163,47 @@ impl<K: Key, V> Store<K, V> {
         is_due: impl Fn(&Entry<K, V>) -> bool,
     ) -> Option<Entry<K, V>> {
         let is_it = |stored: &Stored<K, V>| stored.serial == id.serial && is_due(&stored.entry);
-        Some(self.stripe(id.hash).lock().take(id.hash, is_it)?.entry)
+        let mut stripe = self.stripe(id.hash).lock();
+        let removed = stripe.take(id.hash, is_it)?;
+        self.set_only(None);
+        Some(removed.entry)
+    }
+
+    /// Repeats a change in `only`. The caller has locked the stripe, so all lookups see the change at the same moment. It still
+    /// has the former entry, so this drops no value.
+    #[inline]
+    fn set_only(&self, entry: Option<&Entry<K, V>>) {
+        if Self::STRIPES == 1
+            && let Some(only) = &self.only
+        {
+            only.store(entry.cloned().map(Arc::new));
+        }
     }
 
     pub(super) fn shrink_to_fit(&self) {
         for stripe in &self.stripes {
             stripe.lock().shrink_to_fit();
         }
+    }
+}
+
+impl<V> Store<(), V> {
+    /// Returns the only entry, whether or not its lease is valid.
+    #[inline]
+    pub(super) fn only_entry(&self) -> Option<OnlyEntry<V>> {
+        let guard = self.only.as_ref()?.load();
+        guard.is_some().then_some(OnlyEntry(guard))
+    }
+}
+
+/// A reference to the entry of a registry with one key.
+pub(in crate::patterns) struct OnlyEntry<V>(Guard<Option<Arc<Entry<(), V>>>>);
+
+impl<V> Deref for OnlyEntry<V> {
+    type Target = Entry<(), V>;
+
+    #[inline]
+    fn deref(&self) -> &Entry<(), V> {
+        self.0.as_deref().expect("`only_entry` has checked it")
     }
 }

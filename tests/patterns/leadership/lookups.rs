@@ -1,4 +1,4 @@
-//! `Election::leader` after earlier lookups, which leave a copy for their thread.
+//! `Election::leader`, which does not read the registry's stripe.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -68,6 +68,21 @@ fn lookups_keep_no_value_alive() {
 }
 
 #[test]
+fn a_leader_keeps_its_value_beyond_its_thread_and_the_election() {
+    let election = Election::new();
+    let address = Arc::new(7);
+    let lead = election.candidate("a node", TERM).campaign(address.clone()).wait().unwrap();
+    // More than a thread can have without counting them.
+    let look_up = || Vec::from_iter((0..20).map(|_| election.leader().unwrap()));
+    let mut kept = thread::scope(|scope| spawn_in(scope, look_up).join().unwrap());
+    drop((lead, election));
+    while let Some(leader) = kept.pop() {
+        assert_eq!((**leader.value(), Arc::strong_count(&address)), (7, 2));
+    }
+    assert_eq!(Arc::strong_count(&address), 1);
+}
+
+#[test]
 fn an_observer_that_a_proclamation_wakes_looks_up_the_new_value() {
     let table = LeaseTable::builder().shards(1).clock(Pausing(ManualClock::new())).sweep_by_hand();
     let election = Election::<u64>::from(Leases::from(table.build().unwrap()));
@@ -81,7 +96,7 @@ fn an_observer_that_a_proclamation_wakes_looks_up_the_new_value() {
     let mut observer = Task::new(changes.recv_async());
     assert!(observer.poll_with(&look_up.into_waker()).is_none());
 
-    // Neither an earlier lookup nor one during the proclamation may leave a copy of the old value.
+    // Neither an earlier lookup nor one during the proclamation may keep the old value current.
     assert_eq!(value(&election), Some(1));
     pause_at(0, move || assert_eq!(value(&election), Some(1)));
     lead.proclaim(2).unwrap();
