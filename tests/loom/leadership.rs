@@ -10,7 +10,7 @@ use leasehold::{Cause, Fence, Leases};
 use loom::sync::Arc;
 use loom::thread;
 
-use crate::support::explore;
+use crate::support::{Outcomes, explore};
 
 const TERM: Duration = Duration::from_millis(8);
 const RECLAIMED: Duration = Duration::from_micros(10_001);
@@ -96,12 +96,20 @@ fn a_request_to_step_down_against_the_resignation() {
     });
 }
 
+/// Explores a model twice. In one run it calls `leader` before its race, as an election's first lookup takes another path.
+fn explore_lookups(expected: &[&'static str], model: fn(&Outcomes, bool)) {
+    for looks_up_before in [false, true] {
+        explore(2, expected, move |outcomes| model(outcomes, looks_up_before));
+    }
+}
+
 /// A thread looks the leader up while that proclaims. After it has found the new value, no lookup returns the old one.
 #[test]
 fn lookups_against_a_proclamation() {
-    explore(2, &["old", "new"], |outcomes| {
+    explore_lookups(&["old", "new"], |outcomes, looks_up_before| {
         let (_clock, election) = election();
         let lead = election.candidate("one", TERM).campaign(1).wait().unwrap();
+        assert!(!looks_up_before || election.leader().is_some());
         let same = election.clone();
         let look_up = move || {
             let first = *same.leader().unwrap().value();
@@ -121,11 +129,12 @@ fn lookups_against_a_proclamation() {
 /// A lookup races with the resignation, and leaves no reference that keeps the value alive.
 #[test]
 fn a_lookup_against_the_resignation() {
-    explore(2, &["found", "none"], |outcomes| {
+    explore_lookups(&["found", "none"], |outcomes, looks_up_before| {
         let table = LeaseTable::builder().shards(1).clock(ManualClock::new()).sweep_by_hand();
         let election = Election::from(Leases::from(table.build().unwrap()));
         let value = std::sync::Arc::new(());
         let lead = election.candidate("one", TERM).campaign(value.clone()).wait().unwrap();
+        assert!(!looks_up_before || election.leader().is_some());
         let same = election.clone();
         let (is_found, ()) =
             outcomes.race_two(move || same.leader().is_some(), || lead.resign().unwrap());

@@ -22,6 +22,7 @@ use crate::key::hasher::DefaultHashBuilder;
 use crate::leases::Watch;
 use crate::mem::boxed::boxed_slice;
 use crate::patterns::striped::mix;
+use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::Arc;
 use crate::sync::swap::{ArcSwapOption, Guard};
 use crate::sync::{IS_MODEL, Lock};
@@ -34,8 +35,8 @@ type Stripe<K, V> = Lock<SplitTable<Stored<K, V>>>;
 pub(super) struct Store<K: Key, V> {
     hasher: DefaultHashBuilder,
     stripes: Box<[CachePadded<Stripe<K, V>>]>,
-    /// If there is only one key, its entry once more, for lookups that share no lock and no reference count.
-    only: Option<ArcSwapOption<Entry<K, V>>>,
+    /// An election's entry once more, for lookups that share no lock and no reference count. The first of them sets the box.
+    only: OnceBox<ArcSwapOption<Entry<K, V>>>,
 }
 
 struct Stored<K: Key, V> {
@@ -63,8 +64,7 @@ impl<K: Key, V> Store<K, V> {
     pub(super) fn new() -> Self {
         let new_stripe = |_| CachePadded::new(Lock::new(SplitTable::default()));
         let stripes = boxed_slice(Self::STRIPES, &new_stripe);
-        let only = (Self::STRIPES == 1).then(ArcSwapOption::empty);
-        Self { hasher: DefaultHashBuilder::default(), stripes, only }
+        Self { hasher: DefaultHashBuilder::default(), stripes, only: OnceBox::default() }
     }
 
     #[inline]
@@ -174,7 +174,7 @@ impl<K: Key, V> Store<K, V> {
     #[inline]
     fn set_only(&self, entry: Option<&Entry<K, V>>) {
         if Self::STRIPES == 1
-            && let Some(only) = &self.only
+            && let Some(only) = self.only.get()
         {
             only.store(entry.cloned().map(Arc::new));
         }
@@ -191,8 +191,16 @@ impl<V> Store<(), V> {
     /// Returns the only entry, whether or not its lease is valid.
     #[inline]
     pub(super) fn only_entry(&self) -> Option<OnlyEntry<V>> {
-        let guard = self.only.as_ref()?.load();
+        let guard = self.only.get().unwrap_or_else(|| self.create_only()).load();
         guard.is_some().then_some(OnlyEntry(guard))
+    }
+
+    /// Sets `only` under the stripe's lock, so that it misses no change.
+    #[cold]
+    fn create_only(&self) -> &ArcSwapOption<Entry<(), V>> {
+        let stripe = self.stripes[0].lock();
+        let entry = || stripe.values().next().map(|stored| Arc::new(stored.entry.clone()));
+        self.only.get_or_init(|| ArcSwapOption::new(entry()))
     }
 }
 
