@@ -142,3 +142,18 @@ fn a_lookup_against_the_resignation() {
         outcomes.reach(if is_found { "found" } else { "none" });
     });
 }
+
+/// A lookup races with the first campaign. Whichever comes first, later lookups find the leader.
+#[test]
+fn a_lookup_against_the_campaign() {
+    explore_lookups(&["found", "none"], |outcomes, looks_up_before| {
+        let (_clock, election) = election();
+        let candidate = election.candidate("one", TERM);
+        assert!(!looks_up_before || election.leader().is_none());
+        let same = election.clone();
+        let campaign = move || candidate.campaign(1).wait().unwrap();
+        let (is_found, _lead) = outcomes.race_two(move || same.leader().is_some(), campaign);
+        assert_eq!(election.leader().unwrap().value(), &1);
+        outcomes.reach(if is_found { "found" } else { "none" });
+    });
+}
