@@ -6,14 +6,11 @@
 use core::borrow::Borrow;
 use core::task::Waker;
 
-use hashbrown::HashTable;
-
 use super::flight::{Flight, Solo};
 use crate::collections::slots::Slots;
+use crate::collections::split_table::SplitTable;
 use crate::key::Key;
 
-/// A stripe's table shrinks only if it has more buckets than this, so that flights that come and go allocate nothing.
-const KEPT_BUCKETS: usize = 32;
 /// The index of a stripe's [inline](Stripe::inline) flight.
 const INLINE: usize = usize::MAX;
 
@@ -22,31 +19,6 @@ const INLINE: usize = usize::MAX;
 pub(super) struct FlightId {
     pub(super) hash: u64,
     index: usize,
-}
-
-/// Leads from a key's hash to its flight. It is small, so that growing a stripe's table touches little memory.
-#[derive(Clone, Copy)]
-struct Link {
-    hash: u32,
-    index: u32,
-}
-
-impl Link {
-    #[inline(always)]
-    fn fold(hash: u64) -> u32 {
-        (hash ^ hash >> 32) as u32
-    }
-
-    /// Repeats a folded hash in both halves, as the table uses the lowest and the highest bits.
-    #[inline(always)]
-    fn spread(hash: u32) -> u64 {
-        u64::from(hash) << 32 | u64::from(hash)
-    }
-
-    #[inline(always)]
-    fn table_hash(&self) -> u64 {
-        Self::spread(self.hash)
-    }
 }
 
 /// A flight with its key. Dropping it runs user code.
@@ -67,12 +39,13 @@ pub(super) struct Stripe<K: Key, T> {
     inline: Option<(u64, Entry<K, T>)>,
     /// The other flights.
     flights: Slots<Entry<K, T>>,
-    by_key: HashTable<Link>,
+    /// Their indices.
+    by_key: SplitTable<usize>,
 }
 
 impl<K: Key, T> Default for Stripe<K, T> {
     fn default() -> Self {
-        Self { open: 0, inline: None, flights: Slots::default(), by_key: HashTable::new() }
+        Self { open: 0, inline: None, flights: Slots::default(), by_key: SplitTable::default() }
     }
 }
 
@@ -88,15 +61,11 @@ impl<K: Key, T> Stripe<K, T> {
         {
             return Some(FlightId { hash, index: INLINE });
         }
-        if self.by_key.is_empty() {
+        if self.flights.is_empty() {
             return None;
         }
-        let folded = Link::fold(hash);
-        let has_key = |link: &Link| {
-            link.hash == folded && self.flights[link.index as usize].key.borrow() == key
-        };
-        let link = self.by_key.find(Link::spread(folded), has_key)?;
-        Some(FlightId { hash, index: link.index as usize })
+        let index = *self.by_key.find(hash, |&index| self.flights[index].key.borrow() == key)?;
+        Some(FlightId { hash, index })
     }
 
     /// Starts a solo for a key that has no flight.
@@ -115,11 +84,8 @@ impl<K: Key, T> Stripe<K, T> {
 
     #[inline(never)]
     fn insert_linked(&mut self, hash: u64, entry: Entry<K, T>) -> usize {
-        // The flight gets the lowest vacant index, so that fits into a link.
-        assert!(self.flights.len() < u32::MAX as usize, "capacity overflow");
         let index = self.flights.insert(entry);
-        let link = Link { hash: Link::fold(hash), index: index as u32 };
-        self.by_key.insert_unique(link.table_hash(), link, Link::table_hash);
+        self.by_key.insert(hash, index);
         index
     }
 
@@ -173,13 +139,7 @@ impl<K: Key, T> Stripe<K, T> {
 
     #[inline(never)]
     fn remove_linked(&mut self, id: FlightId) -> Entry<K, T> {
-        let hash = Link::spread(Link::fold(id.hash));
-        if let Ok(link) = self.by_key.find_entry(hash, |link| link.index as usize == id.index) {
-            link.remove();
-        }
-        if self.by_key.num_buckets() > KEPT_BUCKETS.max(8 * self.by_key.len()) {
-            self.by_key.shrink_to(2 * self.by_key.len(), Link::table_hash);
-        }
+        self.by_key.take(id.hash, |&index| index == id.index);
         self.flights.remove(id.index)
     }
 
