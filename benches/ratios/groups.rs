@@ -72,7 +72,7 @@ pub(crate) const GROUPS: &[Group] = &[
     Group::plain("handover.rs", handover::handover),
     Group::plain("convoy.rs", convoy::convoys),
     Group::plain("busy.rs", |report, _| busy::busy(report)),
-    Group::plain("growth.rs", growth::growth).with_table(),
+    Group::plain("growth.rs", growth::growth).with_table_in("grow_max/"),
     Group::plain("lapse.rs", lapse::lapses).with_table_in("lapse_table_"),
     Group::plain("large/pairs.rs", pairs::time_in_pools).with_table(),
     Group::plain("keyed/footprint.rs", footprint::footprint),

@@ -1,48 +1,87 @@
-//! Growth: how long a single grant takes while the table grows.
+//! Growth: how long a single call takes while a million entries arrive.
 
 use std::mem;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bench_support::leases::{Leases, TERM, holder, key};
 use bench_support::peers::Dashmap;
+use leasehold::registry::Registry;
 use leasehold::table::LeaseTable;
+use leasehold::{Flights, LeasedMap};
 
-use crate::measure::{Figure, Pace, order, quantile};
+use crate::measure::{Figure, Pace, order};
 use crate::report::Report;
 
-/// The number of keys that are granted, beginning with an empty table.
+/// The number of keys that are added, beginning with none.
 const KEYS: usize = 1_000_000;
 
-/// Compares the slowest grant while a table grows. That of one repetition may have been interrupted by the machine; the
-/// median over repetitions leaves that out.
+/// Fills a new instance, and returns the nanoseconds of its slowest call.
+type Side = fn() -> f64;
+
+/// Compares the slowest call while an instance grows. That of one repetition may have been interrupted by the machine; the
+/// median over repetitions leaves that out. All but the first find a heap that was used before, as in a service.
 pub(crate) fn growth(report: &Report, pace: Pace) {
-    let name = "grow_max/dashmap";
-    if !report.wants(name) {
-        return;
-    }
-    let sides = [grow::<LeaseTable<u64>>, grow::<Dashmap<u64>>];
-    let mut slowest = [Vec::new(), Vec::new()];
-    for repetition in 0..pace.repetitions as u64 {
-        for side in order(sides.len(), repetition) {
-            slowest[side].push(quantile(&mut sides[side](), 1.0));
+    let cells: [(&str, Side); 4] = [
+        ("grow_max/dashmap", grow::<LeaseTable<u64>>),
+        ("grow_map_max/dashmap", grow_map),
+        ("grow_registry_max/dashmap", grow_registry),
+        ("grow_flights_max/dashmap", grow_flights),
+    ];
+    for (name, ours) in cells {
+        if !report.wants(name) {
+            continue;
         }
+        let sides = [ours, grow::<Dashmap<u64>>];
+        let mut slowest = [Vec::new(), Vec::new()];
+        for repetition in 0..pace.repetitions as u64 {
+            for side in order(sides.len(), repetition) {
+                slowest[side].push(sides[side]());
+            }
+        }
+        report.times(name, Figure::of(&slowest[0], &slowest[1]));
     }
-    report.times(name, Figure::of(&slowest[0], &slowest[1]));
 }
 
-/// Grants each key once without releasing it, and returns how long each grant took. The time includes two clock reads,
-/// on both sides.
-fn grow<L: Leases<u64>>() -> Vec<f64> {
-    let leases = L::empty();
-    // The list is written once before, so that its memory is there when it is filled.
-    let mut nanos = vec![f64::MAX; KEYS];
-    for (index, nanos) in nanos.iter_mut().enumerate() {
+/// Adds each key once, keeps the results until the end, and returns the longest time. That includes two clock reads.
+fn slowest<R>(mut add: impl FnMut(u64) -> R) -> f64 {
+    let mut kept = Vec::with_capacity(KEYS);
+    let mut longest = Duration::ZERO;
+    for index in 0..KEYS {
         let key = key(index);
         let start = Instant::now();
-        let held = leases.acquire(&key, holder(0), TERM);
-        *nanos = start.elapsed().as_nanos() as f64;
-        assert!(held.is_ok(), "{}: refused the free key {index}", L::NAME);
-        mem::forget(held);
+        let added = add(key);
+        longest = longest.max(start.elapsed());
+        kept.push(added);
     }
-    nanos
+    longest.as_nanos() as f64
+}
+
+/// Grants keys without releasing them.
+fn grow<L: Leases<u64>>() -> f64 {
+    let leases = L::empty();
+    slowest(|key| {
+        let held = leases.acquire(&key, holder(0), TERM);
+        assert!(held.is_ok(), "{}: refused the free key {key}", L::NAME);
+        mem::forget(held);
+    })
+}
+
+fn grow_map() -> f64 {
+    let map = LeasedMap::<u64, u64>::default();
+    let writer = map.leases().holder("writer", TERM);
+    slowest(|key| {
+        let lease = writer.acquire(key).wait().expect("the key is free");
+        assert_eq!(map.insert(&lease, key), Ok(None));
+    })
+}
+
+fn grow_registry() -> f64 {
+    let registry = Registry::<u64, u64>::default();
+    let provider = registry.provider("node", TERM);
+    slowest(|key| provider.register(key, key).wait().expect("the key is free"))
+}
+
+fn grow_flights() -> f64 {
+    let flights = Flights::<u64, u64>::with_term(TERM);
+    slowest(|key| flights.join(key).expect("the key is free"))
 }

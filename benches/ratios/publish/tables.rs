@@ -519,6 +519,9 @@ const OTHERS: Table = Table {
             "The maximum time of a grant while a table grows to a million keys, in a run's median repetition | `dashmap`",
             "grow_max/dashmap",
         ),
+        ("The same for an insertion into a `LeasedMap` | the same", "grow_map_max/dashmap"),
+        ("The same for a registration | the same", "grow_registry_max/dashmap"),
+        ("The same for the start of a flight | the same", "grow_flights_max/dashmap"),
         (
             "A new key, a million requests after a burst of 200,000 leases, of which 20 stay | a fresh `Leases`",
             "after_200000/fresh",
