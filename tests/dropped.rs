@@ -1,7 +1,7 @@
 //! The memory of tables and subscriptions is freed as soon as they are dropped. These tests have a process of their own
 //! and run one after another, because they measure the memory of the whole process.
 //!
-//! The allocator does not see the chunks that a large table maps itself. `process::mapped_chunks` checks those.
+//! The allocator does not see the memory that large instances map themselves. `process::mapped_chunks` checks that.
 #![cfg(not(leasehold_loom))]
 
 extern crate support;

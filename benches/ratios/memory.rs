@@ -16,16 +16,16 @@ pub(crate) struct CountingHeap {
 }
 
 impl CountingHeap {
-    /// Runs the action, and returns the bytes that it took from the heap and has not freed. They include the chunks that
-    /// large tables map themselves.
+    /// Runs the action, and returns the bytes that it took from the heap and has not freed. They include what the library
+    /// maps itself.
     pub(crate) fn taken_by<R>(&self, action: impl FnOnce() -> R) -> (R, i64) {
-        let mapped_before = mapped_by_tables();
+        let mapped_before = mapped();
         // Relaxed, all: the counter is a statistic, and publishes nothing.
         self.bytes.store(0, Ordering::Relaxed);
         self.counting.store(true, Ordering::Relaxed);
         let result = action();
         self.counting.store(false, Ordering::Relaxed);
-        (result, self.bytes.load(Ordering::Relaxed) + mapped_by_tables() - mapped_before)
+        (result, self.bytes.load(Ordering::Relaxed) + mapped() - mapped_before)
     }
 
     fn count(&self, taken: usize, given_back: usize) {
@@ -62,6 +62,12 @@ unsafe impl GlobalAlloc for CountingHeap {
         // SAFETY: the caller fulfils the same contract.
         unsafe { System.dealloc(ptr, layout) }
     }
+}
+
+/// Returns the size of the library's own mappings.
+fn mapped() -> i64 {
+    // Relaxed: a statistic.
+    mapped_by_tables() + leasehold::__MAPPED_BYTES.load(Ordering::Relaxed) as i64
 }
 
 /// Returns the size of the mappings that ask for huge pages. With the allocator's default settings, only tables do.

@@ -103,18 +103,20 @@ fn a_burst_in_a_used_heap_goes_back_to_the_os() {
         return;
     }
     disable_huge_pages();
-    // The last segment of the roster stays nearly unused.
-    const COUNT: u64 = (1 << 17) + 5_000;
-    let mut leases = Vec::with_capacity(COUNT as usize);
+    // The last segment of each roster stays nearly unused. It is the largest that comes from the allocator.
+    const COUNT: u64 = (1 << 14) + 600;
+    const HOLDERS: u64 = 8;
+    let mut leases = Vec::with_capacity((HOLDERS * COUNT) as usize);
     // The last block keeps the others from leaving the heap.
     let _last_block = Vec::from_iter((0..50_000).map(|_| vec![1_u8; 1_000])).pop();
     let start = resident_bytes();
 
     let world = World::new();
-    let holder = world.holder("ann");
-    leases.extend((0..COUNT).map(|key| holder.acquire(key).wait().unwrap()));
-    // A few watched leases let each large segment allocate its notes.
-    for lease in leases.iter().step_by(1 << 13) {
+    let holders = Vec::from_iter((0..HOLDERS).map(|_| world.holder("ann")));
+    let acquire = |key| holders[(key / COUNT) as usize].acquire(key).wait().unwrap();
+    leases.extend((0..HOLDERS * COUNT).map(acquire));
+    // A watched lease lets the last segment allocate its notes.
+    for lease in leases.chunks(COUNT as usize).filter_map(<[_]>::last) {
         drop(Task::waiting(lease.ended()));
     }
     let peak = resident_bytes() - start;

@@ -1,4 +1,4 @@
-//! A large table maps its chunks itself, so no allocator sees them. These tests ask the kernel instead.
+//! Large tables, indices and rosters map their memory themselves, so no allocator sees it. These tests ask the kernel instead.
 #![cfg(all(target_os = "linux", target_env = "gnu", not(leasehold_tiny)))]
 
 use std::os::unix::process::ExitStatusExt;
@@ -6,10 +6,11 @@ use std::{fs, ptr};
 
 use leasehold::clock::ManualClock;
 
-use super::leases_memory::is_emulated;
-use crate::support::own_process;
+use super::huge_pages::disable_huge_pages;
+use super::leases_memory::{burst, is_emulated, resident_bytes};
 use crate::support::process::{is_child, this_test};
 use crate::support::table::{HOUR, Table, build, holder};
+use crate::support::{Task, World, own_process};
 
 const MIB: usize = 1 << 20;
 
@@ -143,6 +144,48 @@ fn a_dropped_table_unmaps_its_chunks() {
     }
     assert_unmapped(|| table_with_capacity(500_000));
     assert_unmapped(|| grown_table(300_000));
+}
+
+#[test]
+fn dropped_leases_unmap_their_index_their_slots_and_the_notes_of_those() {
+    own_process!();
+    if is_emulated() {
+        return;
+    }
+    let hold_many = || {
+        let world = World::new();
+        let leases = burst(&world.holder("ann"), 70_000);
+        drop(Task::waiting(leases.last().unwrap().ended()));
+    };
+    // The allocator keeps the address space of the first ones.
+    (0..2).for_each(|_| hold_many());
+    let before = address_space();
+    (0..3).for_each(|_| hold_many());
+    let left = address_space().saturating_sub(before);
+    assert!(left < MIB, "{left} bytes are left");
+}
+
+/// glibc writes the zeros of a block that it takes from freed memory, which would stall the request for milliseconds.
+#[test]
+fn a_holder_that_doubles_in_a_used_heap_touches_little_memory() {
+    own_process!();
+    if is_emulated() {
+        return;
+    }
+    disable_huge_pages();
+    const FULL: u64 = 1 << 17;
+    let world = World::new();
+    let holder = world.holder("ann");
+    let _leases = burst(&holder, FULL);
+    // The last block keeps the others from leaving the heap.
+    let _last_block = Vec::from_iter((0..50_000).map(|_| vec![1_u8; 1_000])).pop();
+
+    let (addresses, resident) = (address_space(), resident_bytes());
+    let lease = holder.acquire(FULL).wait().unwrap();
+    drop(Task::waiting(lease.ended()));
+    let touched = resident_bytes().saturating_sub(resident);
+    assert!(touched < MIB, "{touched} bytes");
+    assert!(address_space() > addresses + 8 * MIB, "the holder has not doubled");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use core::ops::Range;
 
 use crate::mem::os::Items;
 use crate::mem::prefetch::prefetch;
-use crate::mem::zeroed::zeroed;
+use crate::mem::zeroed::Zeroed;
 use crate::sync::atomic::{AtomicU64, Ordering, fence};
 use crate::sync::std_atomic::AtomicUsize as Hint;
 use crate::sync::{IS_MODEL, seq_cst};
@@ -151,8 +151,8 @@ type Visit<'a> = dyn FnMut(&[usize], &mut Requests) -> usize + 'a;
 
 /// The dues of a level. Their memory becomes resident only if leases ask for scans.
 pub(super) struct Dues {
-    lines: Box<[Due]>,
-    groups: Box<[Due]>,
+    lines: Zeroed<Due>,
+    groups: Zeroed<Due>,
     /// The group at which the last scan ran out of visits. The next one begins there, so that no group starves.
     resume_at: Hint,
 }
@@ -160,7 +160,7 @@ pub(super) struct Dues {
 impl Dues {
     pub(super) fn new(lines: usize) -> Self {
         // SAFETY: zeroed atomics are valid.
-        let dues = |len| unsafe { zeroed(len, Due::default) };
+        let dues = |len| unsafe { Zeroed::new(len, Due::default) };
         Self {
             lines: dues(lines / LINES_PER_DUE),
             groups: dues(lines / GROUP),

@@ -16,7 +16,7 @@ use core::ptr::{self, NonNull};
 
 use crate::id::HolderId;
 use crate::mem::boxed::boxed_slice;
-use crate::mem::zeroed::zeroed;
+use crate::mem::zeroed::Zeroed;
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use crate::sync::hazard::domain::{Domain, Protection};
 use crate::sync::once_box::OnceBox;
@@ -37,7 +37,7 @@ struct Block {
     /// The index in its roster of each run's first slot.
     first_slot: usize,
     /// The roster of each run, or null.
-    rosters: Box<[AtomicPtr<()>]>,
+    rosters: Zeroed<AtomicPtr<()>>,
     /// A bit for each run that is lent. Only the thread that has set it writes the run's entry.
     lent: Box<[AtomicU64]>,
     /// About how many runs are lent.
@@ -165,7 +165,7 @@ impl Block {
             first_id: HolderId::mint_many(runs * run_len(first_slot)),
             first_slot,
             // SAFETY: a zeroed pointer is null.
-            rosters: unsafe { zeroed(runs, AtomicPtr::default) },
+            rosters: unsafe { Zeroed::new(runs, AtomicPtr::default) },
             lent: boxed_slice(runs.div_ceil(RUNS_PER_WORD), &|_| AtomicU64::new(0)),
             load: Hint::new(0),
             cursor: Hint::new(0),
