@@ -13,7 +13,9 @@ use std::alloc;
 use super::os::{HUGE_PAGE, IS_SIMULATED, mapping, os_page};
 use crate::sync::IS_MODEL;
 #[cfg(feature = "_test_hooks")]
-use crate::sync::std_atomic::{AtomicUsize, Ordering};
+use crate::sync::std_atomic::AtomicUsize;
+#[cfg(all(feature = "_test_hooks", any(target_os = "linux", target_os = "android")))]
+use crate::sync::std_atomic::Ordering;
 
 /// The size of all slices that are mapped now, which a counting allocator misses. Relaxed everywhere: it is a statistic.
 #[cfg(feature = "_test_hooks")]
