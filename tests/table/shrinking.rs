@@ -272,7 +272,10 @@ fn each_end_is_reported_once_beside_a_shrinker() {
                 }
             }
             clock.advance(2 * HOUR);
-            sweep(&table);
+            // The shrinker counts as a sweep while it trims the schedule.
+            while table.sweep(usize::MAX).map_or(true, |swept| swept.more) {
+                std::thread::yield_now();
+            }
         });
         sweep(&table);
 
