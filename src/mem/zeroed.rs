@@ -17,7 +17,7 @@ use crate::sync::std_atomic::AtomicUsize;
 #[cfg(all(feature = "_test_hooks", any(target_os = "linux", target_os = "android")))]
 use crate::sync::std_atomic::Ordering;
 
-/// The size of all slices that are mapped now, which a counting allocator misses. Relaxed everywhere: it is a statistic.
+/// The size of all slices that are mapped now, which a counting allocator misses.
 #[cfg(feature = "_test_hooks")]
 pub static MAPPED_BYTES: AtomicUsize = AtomicUsize::new(0);
 
@@ -80,6 +80,7 @@ fn allocate(layout: Layout) -> NonNull<u8> {
     }
     #[cfg(any(target_os = "linux", target_os = "android"))]
     if let Some(bytes) = mapping_bytes(layout) {
+        // Relaxed: the count is only a statistic.
         #[cfg(feature = "_test_hooks")]
         MAPPED_BYTES.fetch_add(bytes, Ordering::Relaxed);
         // SAFETY: the size and the alignment are whole OS pages.
@@ -99,6 +100,7 @@ fn allocate(layout: Layout) -> NonNull<u8> {
 unsafe fn free(start: NonNull<u8>, layout: Layout) {
     #[cfg(any(target_os = "linux", target_os = "android"))]
     if let Some(bytes) = mapping_bytes(layout) {
+        // Relaxed: the count is only a statistic.
         #[cfg(feature = "_test_hooks")]
         MAPPED_BYTES.fetch_sub(bytes, Ordering::Relaxed);
         // SAFETY: by the contract.
