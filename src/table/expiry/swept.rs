@@ -56,7 +56,7 @@ pub struct Swept {
 
 /// The error of [`LeaseTable::sweep`](crate::table::LeaseTable::sweep) if another thread is sweeping the table.
 ///
-/// The caller can leave the work to that thread.
+/// The caller can leave the work to that thread. A `shrink_to_fit` causes this error too, but does not sweep, so call again later.
 ///
 /// # Example
 ///
@@ -66,7 +66,7 @@ pub struct Swept {
 /// let table: LeaseTable<u64> = LeaseTable::new();
 /// match table.sweep(100) {
 ///     Ok(swept) => assert_eq!(swept.pages, 0),
-///     Err(Sweeping) => {} // The other thread does the work.
+///     Err(Sweeping) => {} // Try again in the next round.
 /// }
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
