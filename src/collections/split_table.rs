@@ -14,6 +14,8 @@ use super::shrink::Shrink;
 
 /// The size in bytes up to which a part normally grows. Most of the time of a resize goes into faults on fresh pages.
 const PART_BYTES: usize = if cfg!(any(test, leasehold_tiny)) { 512 } else { 256 << 10 };
+/// The number of buckets up to which a part normally grows, however small they are. A resize also takes time for each value.
+const PART_BUCKETS: usize = 4096;
 /// The number of buckets that a part keeps if they fit into [`PART_BYTES`], so that a few values that come and go allocate nothing.
 const KEPT: usize = 8;
 
@@ -70,8 +72,11 @@ fn parent_of(number: usize) -> usize {
 }
 
 impl<T> SplitTable<T> {
-    /// The largest power of two of buckets that fits into [`PART_BYTES`], or 1.
-    const BUCKETS: usize = (PART_BYTES / size_of::<(u64, T)>() / 2 + 1).next_power_of_two();
+    /// The largest power of two of buckets that fits into [`PART_BYTES`] and [`PART_BUCKETS`], or 1.
+    const BUCKETS: usize = {
+        let fitting = (PART_BYTES / size_of::<(u64, T)>() / 2 + 1).next_power_of_two();
+        if fitting < PART_BUCKETS { fitting } else { PART_BUCKETS }
+    };
     /// The average number of values per part. One that is about to be split has twice as many, in three quarters of its buckets.
     const LOAD: usize = 1 + Self::BUCKETS * 3 / 8;
 
