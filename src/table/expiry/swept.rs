@@ -54,9 +54,9 @@ pub struct Swept {
     pub(crate) scheduled: usize,
 }
 
-/// The error of [`LeaseTable::sweep`](crate::table::LeaseTable::sweep) if another thread is sweeping the table.
+/// The error of [`LeaseTable::sweep`](crate::table::LeaseTable::sweep) if another thread is sweeping or shrinking the table.
 ///
-/// The caller can leave the work to that thread. A `shrink_to_fit` causes this error too, but does not sweep, so call again later.
+/// A `shrink_to_fit` does not sweep, so call again later.
 ///
 /// # Example
 ///
