@@ -1,5 +1,5 @@
-//! The memory of tables and subscriptions is freed as soon as they are dropped. These tests have a process of their own
-//! and run one after another, because they measure the memory of the whole process.
+//! The memory of tables and subscriptions is freed as soon as they are dropped. Each test has a process of its own,
+//! because it measures the memory of the whole process.
 //!
 //! The allocator does not see the memory that large instances map themselves. `process::mapped_chunks` checks that.
 #![cfg(not(leasehold_loom))]
@@ -10,8 +10,8 @@ mod heap;
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use crate::support::own_process;
 use crate::support::table::*;
 use leasehold::clock::ManualClock;
 use leasehold::table::Causes;
@@ -41,11 +41,6 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static COUNTING: Counting = Counting;
 
-fn alone() -> MutexGuard<'static, ()> {
-    static ALONE: Mutex<()> = Mutex::new(());
-    ALONE.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Makes a value of at least 1 MiB and drops it, a few times, and checks each time that its memory is freed.
 #[track_caller]
 fn assert_freed<T>(mut make: impl FnMut() -> T) {
@@ -63,7 +58,7 @@ fn assert_freed<T>(mut make: impl FnMut() -> T) {
 /// The collector gets a call for each page that is replaced.
 #[test]
 fn a_table_with_one_replaced_page_is_freed_when_it_is_dropped() {
-    let _alone = alone();
+    own_process!();
     assert_freed(|| {
         let clock = ManualClock::new();
         let table: Table = build(&clock, |setup| setup.capacity(100_000).huge_pages(false));
@@ -76,7 +71,7 @@ fn a_table_with_one_replaced_page_is_freed_when_it_is_dropped() {
 
 #[test]
 fn a_table_that_grew_is_freed_when_it_is_dropped() {
-    let _alone = alone();
+    own_process!();
     assert_freed(|| {
         let table: Table = build(&ManualClock::new(), |setup| setup.retention(10 * SEC));
         churn(&table, 0, 25_000);
@@ -87,7 +82,7 @@ fn a_table_that_grew_is_freed_when_it_is_dropped() {
 /// Small parts of a table, such as its directories, add up over many tables.
 #[test]
 fn tables_that_grew_leave_nothing_behind() {
-    let _alone = alone();
+    own_process!();
     let mut left = Vec::new();
     for round in 0..25 {
         let before = ALLOCATED.load(SeqCst);
@@ -105,7 +100,7 @@ fn tables_that_grew_leave_nothing_behind() {
 
 #[test]
 fn a_subscription_is_freed_when_it_is_dropped() {
-    let _alone = alone();
+    own_process!();
     let table: Table =
         build(&ManualClock::new(), |setup| setup.sweep_by_hand().events(Causes::ALL));
     assert_freed(|| table.subscribe(100_000).unwrap());
@@ -114,7 +109,7 @@ fn a_subscription_is_freed_when_it_is_dropped() {
 /// A table that lives for long keeps nothing of the subscriptions and the pages that it had.
 #[test]
 fn what_comes_and_goes_leaves_nothing_in_its_table() {
-    let _alone = alone();
+    own_process!();
     let clock = ManualClock::new();
     let table: Table = build(&clock, |setup| setup.shards(16).sweep_by_hand());
     let subscribe = || drop(table.subscribe(1).unwrap());

@@ -13,9 +13,8 @@ use leasehold::registry::Registry;
 use leasehold::{Flights, Pool, Sessions};
 
 use super::heap;
-use crate::alone;
 use crate::support::channel::channel;
-use crate::support::{TERM, Task, Tier, World};
+use crate::support::{TERM, Task, Tier, World, own_process};
 
 const BURST: u64 = 30_000;
 
@@ -37,7 +36,7 @@ fn end_leases(world: &World, count: u64) {
 
 #[test]
 fn a_reader_of_ends_catches_up() {
-    let _alone = alone();
+    own_process!();
     // Threads that take turns get lanes, which are buffers of their own.
     for turns in [0, 40] {
         let world = World::new();
@@ -53,7 +52,7 @@ fn a_reader_of_ends_catches_up() {
 
 #[test]
 fn a_watcher_catches_up_or_falls_behind() {
-    let _alone = alone();
+    own_process!();
     for catches_up in [true, false] {
         let registry = Registry::<u64, ()>::from(World::new().leases);
         let entry = registry.provider("ann", TERM).register(1, ()).wait().unwrap();
@@ -70,7 +69,7 @@ fn a_watcher_catches_up_or_falls_behind() {
 
 #[test]
 fn a_shrink_frees_the_tables_of_a_registry() {
-    let _alone = alone();
+    own_process!();
     let leases = World::new().leases;
     let registry = Registry::<u64, ()>::from(leases.clone());
     let node = registry.provider("ann", TERM);
@@ -85,7 +84,7 @@ fn a_shrink_frees_the_tables_of_a_registry() {
 
 #[test]
 fn a_receiver_of_expired_sessions_catches_up() {
-    let _alone = alone();
+    own_process!();
     let clock = ManualClock::new();
     let sessions = Sessions::<u64, u64>::builder().clock(clock.clone()).sweep_by_hand().build();
     let expired = sessions.expired();
@@ -100,7 +99,7 @@ fn a_receiver_of_expired_sessions_catches_up() {
 
 #[test]
 fn a_receiver_frees_the_last_batch_of_expired_sessions() {
-    let _alone = alone();
+    own_process!();
     let clock = ManualClock::new();
     let sessions = Sessions::<u64, u64>::builder().clock(clock.clone()).sweep_by_hand().build();
     let expired = sessions.expired();
@@ -116,7 +115,7 @@ fn a_receiver_frees_the_last_batch_of_expired_sessions() {
 /// The claims must still find their items after the memory around them is freed.
 #[test]
 fn a_job_queue_catches_up_while_items_are_claimed() {
-    let _alone = alone();
+    own_process!();
     let world = World::new();
     let jobs = Claims::<u64, ()>::from(world.leases.clone());
     let worker = jobs.worker("ann", TERM);
@@ -157,7 +156,7 @@ fn small_step<T>(call: impl FnOnce() -> T) -> T {
 
 #[test]
 fn delays_that_end_together_cost_no_call_more_and_keep_their_order() {
-    let _alone = alone();
+    own_process!();
     let world = World::new();
     let jobs = Claims::<u64, ()>::from(world.table.clone());
     let worker = jobs.worker("ann", TERM);
@@ -182,7 +181,7 @@ fn delays_that_end_together_cost_no_call_more_and_keep_their_order() {
 
 #[test]
 fn a_job_queue_grows_and_shrinks_in_small_steps_while_retries_wait() {
-    let _alone = alone();
+    own_process!();
     let world = World::new();
     let jobs = Claims::<u64, ()>::from(world.table.clone());
     let worker = jobs.worker("ann", TERM);
@@ -204,7 +203,7 @@ fn a_job_queue_grows_and_shrinks_in_small_steps_while_retries_wait() {
 
 #[test]
 fn a_burst_of_permits_is_freed_while_some_stay_in_use() {
-    let _alone = alone();
+    own_process!();
     let world = World::new();
     let me = world.holder("ann");
     // A holder keeps memory for its peak number of leases, so the burst has its own.
@@ -228,7 +227,7 @@ fn a_burst_of_permits_is_freed_while_some_stay_in_use() {
 
 #[test]
 fn a_burst_of_closures_is_freed_while_one_stays_queued() {
-    let _alone = alone();
+    own_process!();
     let pool = Pool::new(1, 1_000 * TERM).unwrap();
     let (open, opened) = channel::<()>();
     let running = pool.run(move |_| _ = opened.recv());
@@ -245,7 +244,7 @@ fn a_burst_of_closures_is_freed_while_one_stays_queued() {
 
 #[test]
 fn a_burst_of_flights_is_freed_while_some_go_on() {
-    let _alone = alone();
+    own_process!();
     let flights = Flights::<u64, ()>::new(&World::new().leases, "ann", TERM);
     let lead = |key| match flights.join(key).unwrap() {
         Join::Leader(leader) => leader,
@@ -263,7 +262,7 @@ fn a_burst_of_flights_is_freed_while_some_go_on() {
 
 #[test]
 fn recordings_of_idle_leases_leave_nothing_behind() {
-    let _alone = alone();
+    own_process!();
     let world = World::new();
     let before = heap();
     (0..5_000).for_each(|_| drop(world.leases.record(1)));
@@ -272,7 +271,7 @@ fn recordings_of_idle_leases_leave_nothing_behind() {
 
 #[test]
 fn waits_that_have_ended_do_not_add_up_until_their_next_probe() {
-    let _alone = alone();
+    own_process!();
     let world = World::of(Tier::Distant);
     // The whole test ends before the sweeper's first round, which would find the ended waits too.
     let ann = world.leases.holder("ann", TERM * 10_000);
@@ -297,7 +296,7 @@ fn waits_that_have_ended_do_not_add_up_until_their_next_probe() {
 
 #[test]
 fn a_waker_that_outlives_its_leases_keeps_little() {
-    let _alone = alone();
+    own_process!();
     let outlive = || {
         let world = World::of(Tier::Distant);
         let mut lease = world.acquire("ann", 1);

@@ -105,7 +105,6 @@ fn growth(row: &Row, requests: u64, ending: Ending, time: Time) -> Option<isize>
 
 #[test]
 fn inv_42_the_heap_is_no_larger_after_ten_times_the_requests() {
-    let _alone = crate::alone();
     own_process!();
     let mut leaks = Vec::new();
     for row in ROWS {
