@@ -54,7 +54,7 @@ pub struct Swept {
     pub(crate) scheduled: usize,
 }
 
-/// The error of [`LeaseTable::sweep`](crate::table::LeaseTable::sweep) if another thread is sweeping or shrinking the table.
+/// The error of [`LeaseTable::sweep`](crate::table::LeaseTable::sweep) if the table is being swept or shrunk.
 ///
 /// A `shrink_to_fit` does not sweep, so call again later.
 ///
@@ -74,7 +74,7 @@ pub struct Sweeping;
 
 impl fmt::Display for Sweeping {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("another thread is sweeping the table: leave it to that, or try again later")
+        f.write_str("the table is being swept or shrunk: try again later")
     }
 }
 
