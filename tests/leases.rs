@@ -15,6 +15,8 @@ mod holder;
 mod lock;
 #[cfg(not(leasehold_core_tests))]
 mod monitor;
+#[cfg(not(any(leasehold_core_tests, leasehold_tiny)))]
+mod ordinary;
 #[cfg(not(leasehold_core_tests))]
 mod patterns;
 #[cfg(not(leasehold_core_tests))]

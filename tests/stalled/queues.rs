@@ -1,7 +1,8 @@
 //! Every kind of wait queue, behind one interface and on a manual clock.
 
 use std::any::Any;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -22,37 +23,56 @@ pub(super) const TERM: Duration = Duration::from_secs(8);
 pub(super) const STEP: Duration = Duration::from_millis(125);
 
 /// Dropping it gives the resource back.
-pub(super) type Held = Box<dyn Any>;
+pub(crate) type Held = Box<dyn Any>;
 /// Yields `None` if it has timed out.
-pub(super) type Request = Task<'static, Option<Held>>;
+pub(crate) type Request = Task<'static, Option<Held>>;
 
 #[derive(Clone, Copy)]
-pub(super) struct Ask {
+pub(crate) struct Ask {
     /// Only a remote queue has two.
-    pub(super) process: usize,
-    pub(super) term: Duration,
-    pub(super) timeout: Option<Duration>,
+    pub(crate) process: usize,
+    /// An election ignores it.
+    pub(crate) key: u64,
+    pub(crate) term: Duration,
+    pub(crate) timeout: Option<Duration>,
+    /// After a grant within its timeout, the task keeps the completed future, and never ends.
+    pub(crate) is_kept: bool,
 }
 
-pub(super) const ASK: Ask = Ask { process: 0, term: TERM, timeout: None };
+pub(crate) const ASK: Ask = Ask { process: 0, key: 1, term: TERM, timeout: None, is_kept: false };
 
-pub(super) struct Queue {
+pub(crate) struct Queue {
     /// How many requests can hold the resource at once.
-    pub(super) slots: usize,
+    pub(crate) slots: usize,
     /// How many waiters make a crowd. The simulated grantor visits all of them in each step.
     pub(super) crowd: usize,
+    /// Whether the first waiter holds a lease on a gate while it waits for the resource.
+    pub(super) has_gate: bool,
     ask: Box<dyn Fn(Ask) -> Request>,
     step: Box<dyn Fn(Duration)>,
 }
 
 impl Queue {
-    fn new(step: impl Fn(Duration) + 'static, ask: impl Fn(Ask) -> Request + 'static) -> Self {
-        Self { slots: 1, crowd: 10_000, ask: Box::new(ask), step: Box::new(step) }
+    pub(crate) fn new(
+        step: impl Fn(Duration) + 'static,
+        ask: impl Fn(Ask) -> Request + 'static,
+    ) -> Self {
+        Self { slots: 1, crowd: 10_000, has_gate: false, ask: Box::new(ask), step: Box::new(step) }
+    }
+
+    /// Returns a request that was not polled yet.
+    pub(crate) fn request(&self, ask: Ask) -> Request {
+        (self.ask)(ask)
+    }
+
+    /// Lets so many requests hold the resource at once.
+    pub(crate) fn with_slots(self, slots: usize) -> Self {
+        Self { slots, ..self }
     }
 
     /// Polls a new request until it is ready, or has queued.
     pub(super) fn ask(&self, ask: Ask) -> Result<Held, Request> {
-        let mut request = (self.ask)(ask);
+        let mut request = self.request(ask);
         let mut polled = request.poll();
         // A remote request can take several round trips.
         while polled.is_none() {
@@ -76,7 +96,7 @@ impl Queue {
     }
 
     /// Lets time pass, and runs the sweeper.
-    pub(super) fn jump(&self, time: Duration) {
+    pub(crate) fn jump(&self, time: Duration) {
         (self.step)(time);
     }
 
@@ -98,13 +118,13 @@ type Kind = (&'static str, fn() -> Queue);
 /// Runs a test on each implementation of a queue with terms. A request takes one place there.
 pub(super) fn with_one_place(test: &dyn Fn(Queue)) {
     let queues: [Kind; 7] = [
-        ("index", || plain(World::new())),
-        ("table", || plain(World::shared())),
+        ("index", index),
+        ("table", table),
         ("two permits", permits),
         ("workers", workers),
         ("sessions", sessions),
-        ("remote", || remote(false, |me, ask| request!(ask, me.acquire("key")))),
-        ("remote pool", || remote(true, |me, ask| request!(ask, me.permit("key", 1)))),
+        ("remote", remote_lease),
+        ("remote pool", remote_pool),
     ];
     run_each(&queues, test);
 }
@@ -117,8 +137,8 @@ pub(super) fn with_terms(test: &dyn Fn(Queue)) {
         ("writers", writers),
         ("exclusive_all", several_writers),
         ("election", election),
-        ("remote acquire_all", || remote(false, |me, ask| request!(ask, me.acquire_all(["key"])))),
-        ("remote gate", || remote(false, |me, ask| request!(ask, me.permit("key", 1)))),
+        ("remote acquire_all", remote_several),
+        ("remote gate", remote_gate),
     ];
     run_each(&queues, test);
 }
@@ -154,14 +174,20 @@ macro_rules! request {
         Task::new(async move {
             let request = $request;
             let granted = match $ask.timeout {
-                Some(limit) => request.timeout(limit).await.ok()?,
+                Some(limit) => {
+                    let mut request = request.timeout(limit);
+                    let granted = (&mut request).await.ok()?;
+                    if $ask.is_kept {
+                        std::future::pending::<()>().await;
+                    }
+                    granted
+                }
                 None => request.await.into_granted(),
             };
             Some(Box::new($held(granted)) as Held)
         })
     };
 }
-use request;
 
 /// The output of a request without a timeout.
 trait Output<T> {
@@ -180,7 +206,7 @@ impl<T> Output<T> for T {
     }
 }
 
-struct OnDrop<F: FnOnce()>(Option<F>);
+pub(crate) struct OnDrop<F: FnOnce()>(pub(crate) Option<F>);
 
 impl<F: FnOnce()> Drop for OnDrop<F> {
     fn drop(&mut self) {
@@ -194,37 +220,47 @@ fn leases<K: Key>() -> (Leases<K>, impl Fn(Duration)) {
     (world.leases.clone(), move |time| world.jump(time))
 }
 
+pub(crate) fn index() -> Queue {
+    plain(World::new())
+}
+
+pub(crate) fn table() -> Queue {
+    plain(World::shared())
+}
+
 fn plain(world: World) -> Queue {
     let leases = world.leases.clone();
-    let ask = move |ask: Ask| request!(ask, leases.holder("", ask.term).acquire(1));
+    let ask = move |ask: Ask| request!(ask, leases.holder("", ask.term).acquire(ask.key));
     Queue::new(move |time| world.jump(time), ask)
 }
 
 /// Each request gets a key of its own first.
-fn several() -> Queue {
+pub(crate) fn several() -> Queue {
     let (leases, step) = leases::<u64>();
     let own = Cell::new(0);
     Queue::new(step, move |ask| {
         own.set(own.get() + 1);
-        request!(ask, leases.holder("", ask.term).acquire_all([own.get(), u64::MAX]))
+        request!(ask, leases.holder("", ask.term).acquire_all([own.get(), u64::MAX - ask.key]))
     })
 }
 
-fn permits() -> Queue {
+pub(crate) fn permits() -> Queue {
     let (leases, step) = leases::<u64>();
-    let ask = move |ask: Ask| request!(ask, leases.holder("", ask.term).permit(1, 2));
-    Queue { slots: 2, ..Queue::new(step, ask) }
+    let ask = move |ask: Ask| request!(ask, leases.holder("", ask.term).permit(ask.key, 2));
+    Queue::new(step, ask).with_slots(2)
 }
 
-fn writers() -> Queue {
-    let (leases, step) = leases::<u64>();
-    Queue::new(step, move |ask| request!(ask, leases.as_rw().holder("", ask.term).exclusive(1)))
-}
-
-fn several_writers() -> Queue {
+pub(crate) fn writers() -> Queue {
     let (leases, step) = leases::<u64>();
     Queue::new(step, move |ask| {
-        request!(ask, leases.as_rw().holder("", ask.term).exclusive_all([1]))
+        request!(ask, leases.as_rw().holder("", ask.term).exclusive(ask.key))
+    })
+}
+
+pub(crate) fn several_writers() -> Queue {
+    let (leases, step) = leases::<u64>();
+    Queue::new(step, move |ask| {
+        request!(ask, leases.as_rw().holder("", ask.term).exclusive_all([ask.key]))
     })
 }
 
@@ -234,36 +270,45 @@ fn election() -> Queue {
     Queue::new(step, move |ask| request!(ask, election.candidate("", ask.term).campaign(())))
 }
 
+/// Returns a function that returns the handle of a key, and makes that at the first call.
+pub(crate) fn for_each_key<T: Clone>(make: impl Fn(u64) -> T) -> impl Fn(u64) -> T {
+    let made = RefCell::new(BTreeMap::new());
+    move |key| made.borrow_mut().entry(key).or_insert_with(|| make(key)).clone()
+}
+
 /// The resource is one job, which is pushed again when it is finished.
-fn workers() -> Queue {
+pub(crate) fn workers() -> Queue {
     let (leases, step) = leases::<u64>();
-    let jobs = Claims::<u64, ()>::from(leases);
-    jobs.push(1, ()).unwrap();
+    let jobs_of = for_each_key(move |key| {
+        let jobs = Claims::<u64, ()>::from(leases.clone());
+        jobs.push(key, ()).unwrap();
+        jobs
+    });
     Queue::new(step, move |ask| {
-        let jobs = jobs.clone();
+        let jobs = jobs_of(ask.key);
         request!(ask, jobs.worker("", ask.term).next(), |claim: leasehold::claims::Claim<_, _>| {
             OnDrop(Some(move || {
                 claim.finish().unwrap();
-                jobs.push(1, ()).unwrap();
+                jobs.push(ask.key, ()).unwrap();
             }))
         })
     })
 }
 
 /// The resource is the room for one job.
-fn producers() -> Queue {
+pub(crate) fn producers() -> Queue {
     let (leases, step) = leases::<u64>();
-    let jobs = Claims::<u64, ()>::from(leases).max_capacity(1);
+    let jobs_of = for_each_key(move |_| Claims::<u64, ()>::from(leases.clone()).max_capacity(1));
     let last = Cell::new(0);
     Queue::new(step, move |ask| {
         last.set(last.get() + 1);
         let key = last.get();
-        let jobs = jobs.clone();
+        let jobs = jobs_of(ask.key);
         request!(ask, jobs.push_waiting(key, ()), |()| OnDrop(Some(move || drop(jobs.remove(key)))))
     })
 }
 
-fn sessions() -> Queue {
+pub(crate) fn sessions() -> Queue {
     let clock = ManualClock::new();
     let sessions = Sessions::<u64, u64>::builder().clock(clock.clone()).sweep_by_hand().build();
     let swept = sessions.clone();
@@ -274,8 +319,8 @@ fn sessions() -> Queue {
     Queue::new(step, move |ask| {
         let sessions = sessions.clone();
         let owner = sessions.clone();
-        request!(ask, sessions.insert(1, 0, ask.term), |token| {
-            OnDrop(Some(move || assert!(owner.remove(&1, token).is_ok())))
+        request!(ask, sessions.insert(ask.key, 0, ask.term), |token| {
+            OnDrop(Some(move || assert!(owner.remove(&ask.key, token).is_ok())))
         })
     })
 }
@@ -296,22 +341,40 @@ fn find_or_register() -> Queue {
 
 /// Defines a queue of a lock, whose requests borrow it.
 macro_rules! lock {
-    ($name:ident, $new:expr, |$lock:ident| $request:expr) => {
-        fn $name() -> Queue {
+    ($name:ident, $new:expr, |$lock:ident, $key:ident| $request:expr) => {
+        pub(crate) fn $name() -> Queue {
             let (leases, step) = leases::<u64>();
             let lock = Rc::new($new.clock_of(&leases));
             Queue::new(step, move |ask| {
                 let $lock = lock.clone();
+                let $key = ask.key;
                 request!(ask, $request, |guard| guard)
             })
         }
     };
 }
 
-lock!(lock, KeyedLock::<u64>::new(), |lock| lock.lock(1));
-lock!(lock_all, KeyedLock::<u64>::new(), |lock| lock.lock_all([1]));
-lock!(write_lock, KeyedRwLock::<u64>::new(), |lock| lock.write(1));
-lock!(locked_map, LockedMap::<u64, u64>::new(), |map| map.lock(1));
+lock!(lock, KeyedLock::<u64>::new(), |lock, key| lock.lock(key));
+lock!(lock_all, KeyedLock::<u64>::new(), |lock, key| lock.lock_all([key]));
+lock!(write_lock, KeyedRwLock::<u64>::new(), |lock, key| lock.write(key));
+lock!(locked_map, LockedMap::<u64, u64>::new(), |map, key| map.lock(key));
+
+pub(crate) fn remote_lease() -> Queue {
+    remote(false, |me, ask| request!(ask, me.acquire(ask.key.to_string())))
+}
+
+pub(crate) fn remote_several() -> Queue {
+    remote(false, |me, ask| request!(ask, me.acquire_all([ask.key.to_string()])))
+}
+
+pub(crate) fn remote_pool() -> Queue {
+    remote(true, |me, ask| request!(ask, me.permit(ask.key.to_string(), 1)))
+}
+
+pub(crate) fn remote_gate() -> Queue {
+    let queue = remote(false, |me, ask| request!(ask, me.permit(ask.key.to_string(), 1)));
+    Queue { has_gate: true, ..queue }
+}
 
 fn remote(has_pools: bool, request: fn(Holder, Ask) -> Request) -> Queue {
     let clock = ManualClock::new();
@@ -330,9 +393,4 @@ fn remote(has_pools: bool, request: fn(Holder, Ask) -> Request) -> Queue {
     };
     let ask = move |ask: Ask| request(processes[ask.process].leases().holder("", ask.term), ask);
     Queue { crowd: 300, ..Queue::new(step, ask) }
-}
-
-/// Returns whether a request has ended with the entry of another one.
-pub(super) fn is_found(held: &Held) -> bool {
-    matches!(held.downcast_ref(), Some(FoundOrRegistered::<u64, ()>::Found(_)))
 }

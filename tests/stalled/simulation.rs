@@ -8,7 +8,7 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use super::BOUND;
-use super::queues::{self, Ask, Held, Queue, Request, STEP, TERM};
+use super::queues::{self, ASK, Ask, Held, Queue, Request, STEP, TERM};
 use crate::support::schedules::for_seeds;
 
 /// The process of the executor that blocks.
@@ -38,6 +38,7 @@ impl Simulation {
             process: self.random.usize(..3) / 2,
             term: TERM / self.random.u32(1..=4),
             timeout: (self.random.u32(..3) == 0).then(|| STEP * self.random.u32(1..400)),
+            ..ASK
         };
         let is_blocked = self.blocked_for > 0;
         if is_blocked && ask.process == FLAKY {

@@ -52,6 +52,7 @@ const MODULES: [&str; 11] = [
     "holder",
     "lock",
     "monitor",
+    "ordinary",
     "patterns",
     "pool",
     "process",
