@@ -1,5 +1,6 @@
 //! What all receivers share: their blocking calls, and the budget that makes their async calls yield.
 
+use core::cell::Cell;
 use core::error::Error;
 use core::fmt;
 use core::pin::pin;
@@ -8,20 +9,35 @@ use core::time::Duration;
 use std::time::Instant;
 
 use crate::sync::block_on::{block_on, block_until};
-use crate::sync::{IS_REPLAYABLE, time};
+use crate::sync::{IS_REPLAYABLE, locals, time};
+
+locals! {
+    /// When any receiver has last yielded on this thread.
+    static YIELDED: Cell<Option<Instant>> = Cell::new(None);
+}
 
 /// Makes a task yield now and then while its receiver has a backlog, so that the thread's other tasks can renew their leases.
 ///
-/// Between two polls of that task, each other task can add items. So a turn lasts for a [time](Self::SLICE): with a fixed
-/// number of items, the receiver would fall behind for good, however quick it is.
+/// Between two polls of that task, each other task can add items. With a fixed turn, the receiver would fall behind for good
+/// beside enough of them. So a turn lasts as long as the other tasks have just had, and receivers get half of the thread.
+/// The turns of other receivers do not count, or they would lengthen each other.
 ///
 /// Blocking calls bypass it: a timeout of zero polls only once.
 pub(crate) struct Budget {
     /// The receives of the current batch.
     spent: u8,
-    /// When the turn became a backlog. `None`: it ends after one batch.
-    began: Option<Instant>,
+    turn: Turn,
     is_timed: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Turn {
+    /// The receiver has caught up. Unless the budget is timed, the next turn ends after one batch.
+    Idle,
+    /// The last turn has left a backlog at this time.
+    Yielded(Instant),
+    /// The receiver works off a backlog, and yields at this time.
+    Until(Instant),
 }
 
 impl Budget {
@@ -29,8 +45,9 @@ impl Budget {
     const BATCH: u8 = 16;
     /// The receives before the first reading. A single item takes two, as the next one finds nothing.
     const UNTIMED: u8 = 2;
-    /// The length of a turn. It is short because tokio checks its timers only every 61 polls.
-    const SLICE: Duration = Duration::from_millis(1);
+    /// The shortest turn. tokio checks its timers only every 61 polls, so a longer one would delay them on an idle thread.
+    const TURN_MIN: Duration = Duration::from_millis(1);
+    const TURN_MAX: Duration = Duration::from_millis(100);
 
     /// Creates the budget of a receiver of events.
     pub(crate) fn timed() -> Self {
@@ -40,32 +57,54 @@ impl Budget {
 
     /// Creates a budget of one batch per turn, for a receiver whose backlog cannot grow.
     pub(crate) fn counted() -> Self {
-        Self { spent: 0, began: None, is_timed: false }
+        Self { spent: 0, turn: Turn::Idle, is_timed: false }
     }
 
     /// Counts a receive, or returns `Pending` to yield. Call it before taking an item, so that cancelling loses none.
     #[inline]
     pub(crate) fn spend(&mut self, cx: &Context<'_>) -> Poll<()> {
+        self.spend_at(cx, time::now)
+    }
+
+    #[inline]
+    fn spend_at(&mut self, cx: &Context<'_>, now: impl Fn() -> Instant) -> Poll<()> {
         if self.spent == Self::BATCH {
-            if self.began.is_none_or(|began| time::now() - began >= Self::SLICE) {
-                self.refill();
+            self.spent = 0;
+            if !self.is_timed || self.end_turn_if_due(now()) {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            self.spent = 0;
         }
-        if self.spent == Self::UNTIMED && self.is_timed {
-            self.began.get_or_insert_with(time::now);
+        if self.spent == Self::UNTIMED && self.is_timed && !matches!(self.turn, Turn::Until(_)) {
+            self.begin_turn(now());
         }
         self.spent += 1;
         Poll::Ready(())
+    }
+
+    fn begin_turn(&mut self, now: Instant) {
+        let others_began = match self.turn {
+            // The task may have yielded on another thread.
+            Turn::Yielded(own) => YIELDED.with(Cell::get).map_or(own, |any| any.max(own)),
+            _ => now,
+        };
+        self.turn = Turn::Until(now + (now - others_began).clamp(Self::TURN_MIN, Self::TURN_MAX));
+    }
+
+    fn end_turn_if_due(&mut self, now: Instant) -> bool {
+        if matches!(self.turn, Turn::Until(end) if now < end) {
+            return false;
+        }
+        self.turn = Turn::Yielded(now);
+        YIELDED.with(|yielded| yielded.set(Some(now)));
+        true
     }
 
     /// Notes that the task leaves the thread to others.
     #[inline]
     pub(crate) fn refill(&mut self) {
         self.spent = 0;
-        self.began = None;
+        self.turn = Turn::Idle;
     }
 
     /// Returns the result of a receiver's poll, and refills the budget unless that is an item.
@@ -126,3 +165,54 @@ impl fmt::Display for RecvTimeoutError {
 }
 
 impl Error for RecvTimeoutError {}
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use core::task::Waker;
+
+    use super::*;
+
+    const MICRO: Duration = Duration::from_micros(1);
+
+    /// Polls a receiver that works on each item of a backlog, until it yields or has caught up.
+    fn take_turn(budget: &mut Budget, backlog: &mut u32, work: Duration, now: &mut Instant) {
+        while budget.spend_at(&Context::from_waker(Waker::noop()), || *now).is_ready() {
+            if *backlog == 0 {
+                return budget.refill();
+            }
+            *backlog -= 1;
+            *now += work;
+        }
+    }
+
+    #[test]
+    fn a_receiver_keeps_up_with_a_thousand_busy_tasks() {
+        let mut budget = Budget::timed();
+        let mut now = Instant::now();
+        let mut backlog = 0;
+        for _ in 0..100 {
+            now += 1_000 * 10 * MICRO;
+            backlog += 1_000;
+            assert!(backlog <= 3_000, "{backlog} items are unread");
+            take_turn(&mut budget, &mut backlog, 5 * MICRO, &mut now);
+        }
+    }
+
+    #[test]
+    fn receivers_with_backlogs_share_half_of_their_thread() {
+        for others in [0, 10_000, 1_000_000].map(|micros| micros * MICRO) {
+            let mut receivers = [(); 3].map(|()| (Budget::timed(), u32::MAX));
+            let mut now = Instant::now();
+            for _ in 0..20 {
+                now += others;
+                let began = now;
+                for (budget, backlog) in &mut receivers {
+                    take_turn(budget, backlog, 100 * MICRO, &mut now);
+                }
+                // Each may overrun its turn by a batch.
+                let longest = others.min(Budget::TURN_MAX) + 3 * (Budget::TURN_MIN + 1_800 * MICRO);
+                assert!(now - began <= longest, "{:?} after {others:?}", now - began);
+            }
+        }
+    }
+}

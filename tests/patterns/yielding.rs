@@ -1,8 +1,8 @@
 //! A task that works off the backlog of a receiver lets the other tasks of its thread run.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use leasehold::Sessions;
 use leasehold::clock::ManualClock;
@@ -16,12 +16,15 @@ use crate::support::{TERM, Task, World};
 const BACKLOG: u64 = 2_000;
 
 /// Asserts that a task that spends 100 µs on each item receives the whole backlog, and only a few items in each poll.
+/// It may add as many as fit into the time for which this thread was preempted between two polls.
 #[track_caller]
 fn assert_yields(mut receive: impl AsyncFnMut() -> bool) {
     let received = Cell::new(0);
+    let times = RefCell::new(vec![Instant::now()]);
     let mut task = Task::new(async {
         while received.get() < BACKLOG {
             assert!(receive().await);
+            times.borrow_mut().push(Instant::now());
             thread::sleep(Duration::from_micros(100));
             received.set(received.get() + 1);
         }
@@ -30,7 +33,11 @@ fn assert_yields(mut receive: impl AsyncFnMut() -> bool) {
         let before = received.get();
         let is_done = task.poll().is_some();
         let in_a_row = received.get() - before;
-        assert!((1..=16).contains(&in_a_row), "{in_a_row} items in one poll");
+        // The turn is measured at its third item.
+        let times = times.borrow();
+        let pause = times[received.get().min(before + 3) as usize] - times[before as usize];
+        let most = 16 + (pause.as_micros() as u64).saturating_sub(1_000).div_ceil(1_600) * 16;
+        assert!((1..=most).contains(&in_a_row), "{in_a_row} items in one poll, after {pause:?}");
         if is_done {
             return;
         }
@@ -118,6 +125,27 @@ fn a_quick_receiver_keeps_up_with_many_tasks() {
     }
     // A poll in which the thread is preempted ends early, and the next ones catch up.
     assert!(received.get() > BACKLOG * 3 / 4, "{} of {BACKLOG}", received.get());
+}
+
+/// A turn of a millisecond has 16 of these events. A poll in which the thread is preempted can end early.
+#[test]
+fn a_receiver_gets_as_long_as_the_other_tasks_have_had() {
+    let world = World::new();
+    let mut ends = world.leases.ends();
+    (0..BACKLOG).for_each(|key| drop(world.acquire("ann", key)));
+    let received = Cell::new(0);
+    let mut task = Task::new(async {
+        while ends.recv_async().await.is_some() {
+            thread::sleep(Duration::from_micros(100));
+            received.set(received.get() + 1);
+        }
+    });
+    let has_long_turn = (0..100).any(|_| {
+        thread::sleep(Duration::from_millis(100));
+        assert!(task.poll().is_none());
+        received.take() > 16
+    });
+    assert!(has_long_turn);
 }
 
 #[test]
