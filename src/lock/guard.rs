@@ -2,7 +2,7 @@
 
 use core::convert::identity;
 use core::fmt;
-use core::task::{Context, Poll, Waker};
+use core::task::{Context, Poll};
 use core::time::Duration;
 
 use super::inner::Inner;
@@ -14,6 +14,7 @@ use crate::key::sited::Sited;
 use crate::leases::permits::{AcquireLock, SharedToken};
 use crate::leases::{Acquire, AcquireError, Holder, LockLease};
 use crate::sync::convoy::Backoff;
+use crate::timers::OnTimeout;
 
 /// The guard of one key. Other crates can neither name nor implement this.
 pub trait Single: Send + Locked<Lock = Inner<<Self as Single>::Key>> {
@@ -98,7 +99,7 @@ macro_rules! guard {
             }
 
             #[inline(always)]
-            fn withdrawal(pending: &Self::Pending) -> Option<Waker> {
+            fn withdrawal(pending: &Self::Pending) -> Option<OnTimeout> {
                 pending.withdrawal()
             }
 

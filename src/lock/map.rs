@@ -2,7 +2,7 @@
 
 use core::fmt;
 use core::ops::{Deref, DerefMut};
-use core::task::{Context, Poll, Waker};
+use core::task::{Context, Poll};
 use core::time::Duration;
 
 use super::guard::{Guard, Single};
@@ -21,6 +21,7 @@ use crate::leases::{AcquireError, Leases};
 use crate::sync::convoy::Backoff;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_once::OnceLock;
+use crate::timers::OnTimeout;
 
 /// A map with a mutex for each key: a [`KeyedLock`](super::KeyedLock) whose guard holds the key's value.
 ///
@@ -250,7 +251,7 @@ macro_rules! locked {
             }
 
             #[inline(always)]
-            fn withdrawal((pending, _): &Self::Pending) -> Option<Waker> {
+            fn withdrawal((pending, _): &Self::Pending) -> Option<OnTimeout> {
                 <$keys>::withdrawal(pending)
             }
 

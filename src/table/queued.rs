@@ -16,13 +16,14 @@ use crate::id::HolderId;
 use crate::key::Key;
 use crate::key::hasher::DefaultHashBuilder;
 use crate::key::into_key::IntoKey;
+use crate::stalled::Ticket;
 use crate::table::engine::state::Engine;
 use crate::table::engine::wait::{GrantedOrQueued, NotQueued};
 use crate::table::lease::LeaseGuard;
 use crate::table::lease_table::LeaseTable;
 use crate::table::store::handle::Handle;
 use crate::table::store::hash::Hash;
-use crate::table::waiting::queues::{MaxWaiters, Ticket};
+use crate::table::waiting::queues::MaxWaiters;
 use crate::table::waiting::waiters::NotGranted;
 
 #[derive(Clone, Copy)]
@@ -104,7 +105,7 @@ where
                         Ok(handle) if engine.is_in_time(&handle) => Ok(handle),
                         Err(NotGranted::Closed) => Err(TryAcquireError::Closed),
                         // The lease expired before the task ran, or the waiter was sent away: ask again.
-                        Ok(_) | Err(NotGranted::AskAgain | NotGranted::Waiting) => continue,
+                        Ok(_) | Err(_) => continue,
                     }
                 }
             };

@@ -85,7 +85,7 @@ fn a_lease_that_is_granted_at_the_very_end_is_returned() {
     let mut wait = Task::waiting(world.holder("bob").acquire(1).timeout(TERM / 2));
     drop(lease);
     world.sweep();
-    world.clock.advance(TERM); // Granted, and the time is over, but no sweep has withdrawn it.
+    world.clock.advance(TERM);
     assert!(wait.run().unwrap().is_ok());
 }
 

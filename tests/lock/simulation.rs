@@ -158,10 +158,15 @@ impl<'a> Model<'a> {
 
     fn tick(&mut self) {
         self.now += 1;
-        let has_timed_out = |it: &mut Entry<'_>| {
-            it.held.is_none() && it.ask.timeout.is_some_and(|limit| self.now >= it.since + limit)
-        };
-        self.withdrawn.extend(self.entries.extract_if(.., has_timed_out));
+        // In the order of arrival, as a writer that leaves can give a reader its turn just in time.
+        let mut at = 0;
+        while let Some(&Entry { ask, since, .. }) = self.entries.get(at) {
+            if !self.has_turn(at) && ask.timeout.is_some_and(|limit| self.now >= since + limit) {
+                self.withdrawn.push(self.entries.remove(at));
+            } else {
+                at += 1;
+            }
+        }
         self.reports.extend(self.resumed.drain(..).map(|key| (key, true)));
         for at in 0..self.entries.len() {
             let (has_turn, entry) = (self.has_turn(at), &mut self.entries[at]);

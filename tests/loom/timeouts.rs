@@ -3,7 +3,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::task::{Context, Wake};
+use std::task::{Context, Poll, Wake};
 use std::time::Duration;
 
 use leasehold::permits::AcquirePermit;
@@ -22,7 +22,7 @@ impl Wake for Flag {
     }
 }
 
-/// A request for a permit that stays held.
+/// A request for the one permit of a key.
 struct Waiter {
     request: AcquirePermit<u64>,
     flag: Arc<Flag>,
@@ -36,8 +36,14 @@ impl Waiter {
 
     /// Returns whether it has timed out.
     fn poll(&mut self) -> bool {
+        self.outcome().is_some()
+    }
+
+    /// Polls the request. If it is ready, returns whether it was granted, and releases the permit.
+    fn outcome(&mut self) -> Option<bool> {
         let waker = self.flag.clone().into();
-        Pin::new(&mut self.request).poll(&mut Context::from_waker(&waker)).is_ready()
+        let polled = Pin::new(&mut self.request).poll(&mut Context::from_waker(&waker));
+        if let Poll::Ready(result) = polled { Some(result.is_ok()) } else { None }
     }
 
     fn is_woken(&self) -> bool {
@@ -106,5 +112,28 @@ fn the_first_timeout_against_the_cancellation_of_the_last() {
         _ = world.table.sweep(1).unwrap();
         assert!(first.is_woken());
         outcomes.reach("woken");
+    });
+}
+
+/// A sweep finds a waiter's timeout passed, while another thread releases the permit and polls that waiter. The waiter gets
+/// the permit exactly if it was offered that before its withdrawal, and the next one gets it either way.
+#[test]
+fn a_timeout_of_a_permit_against_an_offer_and_a_poll() {
+    explore(2, &["granted", "timed out"], |outcomes| {
+        let world = World::new();
+        let held = world.holder("ann").permit(1, 1).wait().unwrap();
+        let [mut first, mut next] = [1, 3].map(|times| Waiter::new(&world, times * TIMEOUT));
+        assert!(!first.poll() && !next.poll());
+        world.clock.advance(2 * TIMEOUT);
+        let table = world.table.clone();
+        let run = move || {
+            drop(held);
+            first.is_woken().then(|| first.outcome()).ok_or(first)
+        };
+        let (_, early) = outcomes.race_two(move || table.sweep(1).unwrap().more, run);
+        let is_granted = early.unwrap_or_else(|mut first| first.outcome()).expect("it is ready");
+        assert!(next.is_woken() && next.outcome() == Some(true));
+        assert_eq!(world.leases.stats().hand_overs, 1 + u64::from(is_granted));
+        outcomes.reach(if is_granted { "granted" } else { "timed out" });
     });
 }

@@ -1,16 +1,18 @@
 //! Waiters whose executors block or fall behind, in every kind of queue. A *stalled* waiter is one that a test stops polling.
 
 mod behind;
-mod queues;
+pub(crate) mod queues;
 mod simulation;
 
+use std::cell::Cell;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Waker};
-use std::thread;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Wake, Waker};
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use leasehold::AcquireError;
+use leasehold::{Acquire, AcquireError, KeyedLock, Lease};
 
 use self::queues::{ASK, Ask, Held, Queue, Request, STEP, TERM};
 use crate::support::{ALL_TIERS, LIMIT, RECLAIMED, TICK, Task, Wakes, World};
@@ -66,7 +68,6 @@ fn the_bound_holds_for_rising_and_falling_terms() {
     }
 }
 
-/// No offer lapses here, as each is withdrawn before.
 #[test]
 fn the_bound_holds_if_the_stalled_waiters_time_out_one_by_one() {
     for gap in [TERM * 7 / 8, TERM / 16] {
@@ -121,39 +122,167 @@ fn a_thread_that_takes_over_the_wait_of_a_task_is_not_withdrawn_unnoticed() {
     assert!(waiter.join().unwrap().is_ok());
 }
 
+/// The sweep has taken the request's timeout when an earlier one's waker lets a thread take over.
+#[test]
+fn a_thread_that_takes_over_a_wait_as_that_times_out_returns() {
+    struct TakeOver {
+        request: Mutex<Option<Acquire<u64>>>,
+        task: Arc<Wakes>,
+        thread: Mutex<Option<JoinHandle<Result<Lease<u64>, AcquireError>>>>,
+    }
+    impl Wake for TakeOver {
+        fn wake(self: Arc<Self>) {
+            let request = self.request.lock().unwrap().take().unwrap();
+            *self.thread.lock().unwrap() = Some(thread::spawn(move || request.wait()));
+            // The thread has queued its own waker, or has returned, once the task's is gone.
+            while Arc::strong_count(&self.task) > 1 {
+                thread::yield_now();
+            }
+        }
+    }
+    let timeout = Duration::from_secs(3_600);
+    let world = World::shared();
+    let _held = world.leases.holder("bob", 2 * timeout).acquire(1).wait().unwrap();
+    let mut earlier = Task::new(world.holder("ann").acquire(1).timeout(timeout / 2));
+    let mut request = world.holder("ann").acquire(1).timeout(timeout);
+    let task = Arc::new(Wakes::default());
+    assert!(
+        Pin::new(&mut request).poll(&mut Context::from_waker(&task.clone().into())).is_pending()
+    );
+    let take_over =
+        Arc::new(TakeOver { request: Mutex::new(Some(request)), task, thread: Mutex::default() });
+    assert!(earlier.poll_with(&take_over.clone().into()).is_none());
+
+    world.jump(timeout + TICK);
+    let thread = take_over.thread.lock().unwrap().take().unwrap();
+    assert_eq!(thread.join().unwrap().unwrap_err(), AcquireError::TimedOut);
+}
+
 #[test]
 fn no_key_goes_to_a_request_that_has_timed_out() {
     queues::all(&|queue| {
         let stalled = (0..24).map(|_| Ask { timeout: Some(4 * STEP), ..ASK });
-        assert_eq!(wait_behind(&queue, stalled, 5 * STEP), Duration::ZERO);
+        let waited = wait_behind(&queue, stalled, 5 * STEP);
+        // The first of them was offered the gate in time.
+        let longest = if queue.has_gate { BOUND } else { Duration::ZERO };
+        assert!(waited <= longest, "{waited:?}");
     });
 }
 
 #[test]
-fn no_key_stays_on_offer_to_a_request_that_has_timed_out() {
+fn a_request_that_was_offered_its_key_in_time_gets_it_after_its_timeout() {
     queues::all(&|queue| {
+        let mut held = queue.fill();
+        let mut late = queue.wait(Ask { timeout: Some(2 * STEP), ..ASK });
+        let mut next = queue.wait(HEALTHY);
+        held.pop();
+        for _ in 0..TERM.div_duration_f64(STEP) as u32 - 1 {
+            queue.jump(STEP);
+            assert!(queue.run(&mut next).is_none(), "it has overtaken");
+        }
+        assert!(queue.run(&mut late).expect("it is ready").is_some());
+    });
+}
+
+#[test]
+fn an_offer_to_a_request_that_has_timed_out_lapses_after_its_term() {
+    queues::with_terms(&|queue| {
         let stalled = (0..24).map(|_| Ask { timeout: Some(4 * STEP), ..ASK });
-        // The timeouts pass one tick after the fourth step.
-        assert_eq!(wait_behind(&queue, stalled, STEP), 4 * STEP);
+        let waited = wait_behind(&queue, stalled, STEP);
+        let longest = if queue.has_gate { BOUND } else { TERM * 5 / 4 + STEP };
+        assert!((TERM..=longest).contains(&waited), "{waited:?}");
     });
 }
 
 #[test]
 fn a_withdrawn_request_is_woken_and_times_out() {
     queues::all(&|queue| {
-        let mut held = queue.fill();
+        let _held = queue.fill();
         let ask = Ask { timeout: Some(STEP), ..ASK };
         let stalled = [queue.wait(ask), queue.wait(ask)];
-        let mut healthy = queue.wait(HEALTHY);
-        held.pop();
         queue.jump(2 * STEP);
-        let (_, _granted) = time_to_grant(&queue, &mut healthy);
         for mut request in stalled {
             assert!(request.is_woken());
-            // `find_or_register` finds the entry of the healthy request instead.
-            let outcome = queue.run(&mut request).expect("it is ready");
-            assert!(outcome.is_none_or(|it| queues::is_found(&it)));
+            assert!(queue.run(&mut request).expect("it is ready").is_none());
         }
+    });
+}
+
+#[test]
+fn a_withdrawn_request_does_not_count_as_a_waiter() {
+    for tier in ALL_TIERS {
+        let world = World::of(tier);
+        let ann = world.holder("ann");
+        let lock = KeyedLock::<u64>::new().clock_of(&world.leases);
+        let _held = (world.acquire("bob", 1), ann.permit(1, 1).wait(), lock.lock(1).wait());
+        let wait = || {
+            let lease = Task::waiting(ann.acquire(1).timeout(STEP).max_waiters(1));
+            let permit = Task::waiting(ann.permit(1, 1).timeout(STEP).max_waiters(1));
+            (lease, permit, Task::waiting(lock.lock(1).timeout(STEP).max_waiters(1)))
+        };
+        let _stalled = wait();
+        world.jump(2 * STEP);
+        assert_eq!(world.leases.stats().waiting, 0);
+        wait();
+    }
+}
+
+#[test]
+fn a_withdrawn_writer_lets_the_readers_behind_it_in() {
+    let world = World::new();
+    let ann = world.leases.as_rw().holder("ann", TERM);
+    let _reader = ann.shared(1).wait().unwrap();
+    let _stalled = Task::waiting(ann.exclusive(1).timeout(STEP));
+    let mut next = Task::waiting(ann.shared(1));
+    world.jump(2 * STEP);
+    assert!(next.run().unwrap().is_ok());
+}
+
+/// One sweep has taken both timeouts when the first one's waker replaces the second request by one without a timeout.
+#[test]
+fn a_late_withdrawal_spares_the_next_request_with_the_same_ticket() {
+    thread_local! {
+        static ON_WAKE: Cell<Option<Box<dyn FnOnce()>>> = const { Cell::new(None) };
+    }
+    struct RunOnWake;
+    impl Wake for RunOnWake {
+        fn wake(self: Arc<Self>) {
+            ON_WAKE.take().into_iter().for_each(|act| act());
+        }
+    }
+    queues::all(&|queue| {
+        let queue = Rc::new(queue);
+        let _held = queue.fill();
+        let [mut first, mut second] =
+            [(); 2].map(|()| queue.wait(Ask { timeout: Some(STEP), ..ASK }));
+        assert!(first.poll_with(&Arc::new(RunOnWake).into()).is_none() && second.poll().is_none());
+        let replacement = Rc::new(Cell::new(None));
+        let mut request = queue.request(ASK);
+        let slot = replacement.clone();
+        ON_WAKE.set(Some(Box::new(move || {
+            drop(second);
+            assert!(request.poll().is_none());
+            slot.set(Some(request));
+        })));
+        queue.jump(2 * STEP);
+        assert!(queue.run(&mut replacement.take().expect("the waker has run")).is_none());
+    });
+}
+
+#[test]
+fn a_request_that_is_kept_after_its_grant_keeps_no_waker() {
+    queues::all(&|queue| {
+        let held = queue.fill();
+        let mut request = queue.wait(Ask { timeout: Some(TERM), is_kept: true, ..ASK });
+        let task = Arc::new(Wakes::default());
+        assert!(request.poll_with(&task.clone().into()).is_none());
+        drop(held);
+        // A remote request can take several round trips.
+        for _ in 0..4 {
+            queue.jump(Duration::ZERO);
+            assert!(request.poll_with(&task.clone().into()).is_none());
+        }
+        assert_eq!(Arc::strong_count(&task), 1);
     });
 }
 

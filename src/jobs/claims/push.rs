@@ -70,8 +70,8 @@ pub(super) fn try_push<K: Key, T>(
 /// If it is dropped before it completes, the item is dropped and was not pushed. Use [`timeout`](Self::timeout) to get
 /// the item back.
 ///
-/// As with a fair lock, a push that stays alive but is no longer polled keeps its room once its turn has come, until its
-/// timeout if it has one. So a loop over `buffer_unordered` pushes can deadlock if its body waits for another push. Spawn the
+/// As with a fair lock, a push that stays alive but is no longer polled keeps its room once its turn has come, even
+/// beyond its timeout. So a loop over `buffer_unordered` pushes can deadlock if its body waits for another push. Spawn the
 /// pushes instead.
 ///
 /// # Panics

@@ -12,12 +12,11 @@ use crate::table::waiting::waiters::to_u32;
 pub(super) struct Shelf<Q> {
     entries: Slab<Shelved<Q>>,
     by_cell: Positions,
-    by_tick: Tree<(u64, u32), ()>,
+    by_tick: Tree<(u64, u32), Cell>,
 }
 
 struct Shelved<Q> {
     queue: Q,
-    cell: Cell,
     tick: u64,
 }
 
@@ -37,9 +36,9 @@ impl<Q> Shelf<Q> {
     }
 
     pub(super) fn insert(&mut self, cell: Cell, tick: u64, queue: Q) {
-        let id = self.entries.insert(Shelved { queue, cell, tick });
+        let id = self.entries.insert(Shelved { queue, tick });
         self.by_cell.insert(cell.address() as u64, id);
-        self.by_tick.insert((tick, to_u32(id)), ());
+        self.by_tick.insert((tick, to_u32(id)), cell);
     }
 
     pub(super) fn get(&self, cell: Cell) -> Option<&Q> {
@@ -49,7 +48,7 @@ impl<Q> Shelf<Q> {
 
     pub(super) fn remove(&mut self, cell: Cell) -> Option<Q> {
         let id = self.by_cell.remove(&(cell.address() as u64))?;
-        let Shelved { queue, tick, .. } = self.entries.remove(id);
+        let Shelved { queue, tick } = self.entries.remove(id);
         self.by_tick.remove((tick, to_u32(id)));
         Some(queue)
     }
@@ -61,8 +60,9 @@ impl<Q> Shelf<Q> {
 
     /// Removes the queue with the earliest tick, if that has come.
     pub(super) fn pop_due(&mut self, now: u64) -> Option<Q> {
-        let (_, id) = self.by_tick.first().filter(|(tick, _)| *tick <= now)?;
-        self.remove(self.entries[id as usize].cell)
+        let first = self.by_tick.first().filter(|(tick, _)| *tick <= now)?;
+        let cell = self.by_tick.remove(first)?;
+        self.remove(cell)
     }
 
     pub(super) fn for_each(&mut self, visit: &mut dyn FnMut(&mut Q)) {

@@ -5,7 +5,7 @@ use core::fmt;
 use core::future::Future;
 use core::mem;
 use core::pin::Pin;
-use core::task::{Context, Poll, Waker};
+use core::task::{Context, Poll};
 use core::time::Duration;
 
 use super::held::{Permit, SharedLease};
@@ -31,7 +31,7 @@ use crate::sync::convoy::Backoff;
 use crate::sync::std_arc::Arc;
 use crate::table::engine::first_try::FirstTry;
 use crate::table::waiting::queues::MaxWaiters;
-use crate::timers::{Timebase, TimeoutAt};
+use crate::timers::{OnTimeout, Timebase, TimeoutAt};
 
 impl<K: Key> Holder<K> {
     /// Returns a request for one of `limit` permits on a key: a FIFO semaphore whose permits expire unless renewed.
@@ -461,7 +461,7 @@ impl<K: Key> AcquireLock<K> {
 
     /// See [`Acquire::withdrawal`].
     #[inline]
-    pub(crate) fn withdrawal(&self) -> Option<Waker> {
+    pub(crate) fn withdrawal(&self) -> Option<OnTimeout> {
         if let Sent::Single(request) = self.0.sent.as_deref()? {
             request.withdrawal()
         } else {

@@ -9,6 +9,8 @@
 //! A reader checks that it still has the gate after it got its slot, so every later writer finds that slot held. Readers
 //! and writers both use the gate's token, which makes their tokens comparable.
 //!
+//! The gate counts as an offer: a request keeps it beyond its timeout, until it is polled or the gate's lease expires.
+//!
 //! All these leases are *provisional*, and so left out of reports and metrics, until one is returned to the caller.
 
 use core::future::{Future, poll_fn, ready};
@@ -31,10 +33,9 @@ use crate::leases::common::role::{MAX_REMOTE_HOLDERS, READER_MARK, Role};
 use crate::leases::state::seam::{Composed, Options};
 use crate::leases::state::{HolderState, Tenure};
 use crate::sync::std_arc::Arc;
-use crate::sync::wake::waker_fn;
 use crate::table::engine::first_try::FirstTry;
 use crate::table::waiting::queues::MaxWaiters;
-use crate::timers::{TimeoutAt, Timer};
+use crate::timers::TimeoutAt;
 
 /// How often a request that does not queue tries a gate that readers are passing through. It also stops after
 /// the time of one [attempt](crate::grantor::Timing::attempt).
@@ -133,31 +134,14 @@ impl<K: Key> GatedRequest<K> {
             Ok(gate) => gate,
             Err(error) => return Ok(Err(error)),
         };
-        let timer = self.release_at_timeout(&gate);
         if self.role == Role::Exclusive {
             let drained = gate.renew_until(self.drain()).await?;
-            drop(timer);
-            // A timer that has fired may be about to release the gate.
-            if self.timeout.is_some_and(|it| it.tick() <= self.now()) && self.queues {
-                return Ok(Err(AcquireError::TimedOut));
-            }
             gate.renew()?;
             return Ok(drained.map(|()| gate.with_token()));
         }
         let slot = gate.renew_until(self.slot()).await?;
         let token = gate.check()?;
         Ok(slot.map(|slot| (slot, token)))
-    }
-
-    /// Returns a timer that releases the gate at the request's timeout, as its task may never run again.
-    fn release_at_timeout(&self, gate: &Lease<K>) -> Timer {
-        let mut timer = Timer::default();
-        if let Some(timeout) = self.timeout.filter(|_| self.queues) {
-            let gate = gate.tenure().clone();
-            let release = || waker_fn(move || gate.end_for_holder());
-            timer.set(&self.holder.leases.time, timeout.tick(), release);
-        }
-        timer
     }
 
     /// Asks without queueing, and then queues if this request does. Otherwise it retries while readers pass the gate.

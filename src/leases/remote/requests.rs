@@ -17,7 +17,7 @@ use crate::id::{HolderId, Token};
 use crate::key::Key;
 use crate::leases::common::error::{AcquireError, Cause, acquire_error};
 use crate::leases::common::role::{READER_MARK, Role};
-use crate::leases::state::grant::{Apart, Grant, Place};
+use crate::leases::state::grant::{Apart, Grant};
 use crate::leases::state::remote_grant::RemoteGrant;
 use crate::leases::state::seam::{Options, Turn};
 use crate::leases::state::{LeasesState, Tenure};
@@ -108,16 +108,22 @@ impl<K: Key> Remote<K> {
         let Some(tenure) = state.tenures.get_mut(&id) else { return Ok(Turn::Again) };
         match &tenure.stage {
             Stage::Asked => {
+                let place = tenure.place(id);
                 let replaced = state.park(id, waker, now);
                 drop(state);
                 drop(replaced);
-                Ok(Turn::Waits(Place::default()))
+                Ok(Turn::Waits(place))
             }
             Stage::Refused(error) => {
                 let error = error.clone();
                 drop(state);
                 self.withdraw(id);
                 Err(error)
+            }
+            Stage::TimedOut => {
+                drop(state);
+                self.withdraw(id);
+                Err(AcquireError::TimedOut)
             }
             Stage::Skipped => {
                 // This poll answers the probe, however late.

@@ -10,7 +10,7 @@ use crate::id::{HolderId, Token};
 use crate::leases::common::error::{AcquireError, Cause};
 use crate::leases::common::role::Role;
 use crate::leases::state::remote_grant::RemoteGrant;
-use crate::stalled::Signal;
+use crate::stalled::{Place, Signal, Ticket};
 use crate::sync::std_arc::Arc;
 
 /// How far a request has come.
@@ -21,6 +21,8 @@ pub(super) enum Stage {
     Refused(AcquireError),
     /// It has not answered a probe, and was released. It asks again when it is polled.
     Skipped,
+    /// It had no grant at its timeout, and was released.
+    TimedOut,
 }
 
 /// The two times that end a lease. Its deadline follows from the earlier one.
@@ -81,6 +83,15 @@ pub(super) struct RemoteTenure<K> {
 }
 
 impl<K> RemoteTenure<K> {
+    /// Returns the place of the request that has this id. Part of its random request id tells it from later ones.
+    pub(super) fn place(&self, id: HolderId) -> Place {
+        let random = self.call.id.get();
+        Place {
+            queue: id.get(),
+            ticket: Ticket { index: random as u32, serial: (random >> 32) as u32 },
+        }
+    }
+
     /// Returns the grant, once there is one.
     pub(super) fn granted(&self) -> Option<&RemoteGrant> {
         if let Stage::Granted(grant) = &self.stage { Some(grant) } else { None }
@@ -147,7 +158,7 @@ impl<K> RemoteTenure<K> {
     /// Returns the tick at which something is due: the next message, or the end of the lease.
     pub(super) fn due(&self, ctx: &SendContext<K>) -> Option<u64> {
         match self.stage {
-            Stage::Refused(_) | Stage::Skipped => None,
+            Stage::Refused(_) | Stage::Skipped | Stage::TimedOut => None,
             Stage::Asked => Some(self.call.next.min(self.signal.due())),
             Stage::Granted(_) if self.over.is_some() => None,
             Stage::Granted(_) if !self.needs_renewals(ctx.now) => Some(self.free_at(ctx)),

@@ -15,29 +15,26 @@ use crate::leases::common::error::Cause;
 use crate::leases::index::cell::Cell;
 use crate::leases::index::lease::IndexedLease;
 use crate::leases::index::lock::IndexedLock;
+use crate::stalled::{Place, Ticket};
 use crate::sync::atomic::AtomicU64;
 use crate::table::store::handle::{Handle, Valid};
 
-/// Where a request waits. The backend chooses the numbers. It is valid until the request is served or leaves.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Place {
-    pub(crate) queue: u64,
-    pub(crate) ticket: usize,
-}
-
 impl Place {
     /// Set in the ticket of a plain request that waits in the index. Its queue is the address of the cell.
-    const IN_INDEX: usize = 1 << (usize::BITS - 1);
+    const IN_INDEX: u32 = 1 << 31;
 
     #[inline]
-    pub(crate) fn in_index(cell: Cell, ticket: u32) -> Self {
-        Self { queue: cell.expose(), ticket: ticket as usize | Self::IN_INDEX }
+    pub(crate) fn in_index(cell: Cell, ticket: Ticket) -> Self {
+        Self {
+            queue: cell.expose(),
+            ticket: Ticket { index: ticket.index | Self::IN_INDEX, ..ticket },
+        }
     }
 
     /// Returns whether a plain request waits in the index, and not in the table.
     #[inline]
     pub(crate) fn is_in_index(self) -> bool {
-        self.ticket & Self::IN_INDEX != 0
+        self.ticket.index & Self::IN_INDEX != 0
     }
 
     /// Returns the cell of a place in the index.
@@ -47,8 +44,8 @@ impl Place {
     }
 
     #[inline(always)]
-    pub(crate) fn ticket_in_index(self) -> u32 {
-        (self.ticket & !Self::IN_INDEX) as u32
+    pub(crate) fn ticket_in_index(self) -> Ticket {
+        Ticket { index: self.ticket.index & !Self::IN_INDEX, ..self.ticket }
     }
 }
 

@@ -3,7 +3,7 @@
 use core::future::{self, Future};
 use core::ops::{Deref, DerefMut};
 use core::pin::{Pin, pin};
-use core::task::{Context, Poll, Waker, ready};
+use core::task::{Context, Poll, ready};
 use core::time::Duration;
 use core::{array, fmt};
 
@@ -20,6 +20,7 @@ use crate::mem::spaced::Spaced;
 use crate::sync::lanes::{LANES, Lanes};
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::Arc;
+use crate::timers::OnTimeout;
 
 /// A node or worker that registers values, all with the same term (TTL). Created by
 /// [`Registry::provider`](super::Registry::provider).
@@ -197,7 +198,7 @@ impl<K: Key, V: Send + Sync + 'static> Register<K, V> {
     }
 
     /// See [`Acquire::withdrawal`].
-    pub(super) fn withdrawal(&self) -> Option<Waker> {
+    pub(super) fn withdrawal(&self) -> Option<OnTimeout> {
         self.acquire.as_ref().ok()?.withdrawal()
     }
 

@@ -157,30 +157,58 @@ fn a_probe_in_the_table_against_a_poll_and_a_release() {
     });
 }
 
-/// The sweeper withdraws a waiter while that is handed the key and polled. Either way the next waiter gets the key.
-#[test]
-fn a_withdrawal_against_a_release_and_a_poll() {
-    explore(2, &["granted", "timed out"], |outcomes| {
-        let world = World::new();
-        let lease = world.take(1);
-        let mut bob = Task::new(world.holder("bob").acquire(1).timeout(TICK));
+/// A sweep finds a waiter's timeout passed, while another thread releases the key and polls that waiter. The waiter gets the
+/// key exactly if it was offered that before its withdrawal, and the next one gets it either way.
+///
+/// A waiter that completes is replaced by a request that may get its ticket, and that the withdrawal must spare.
+fn timeout_against_an_offer_and_a_poll(world: &World, is_polled_again: bool, outcomes: &Outcomes) {
+    let lease = world.take(1);
+    let mut bob = Task::new(world.holder("bob").acquire(1).timeout(TICK));
+    assert!(bob.run().is_none());
+    if is_polled_again {
+        // In the index, this adds an entry to a stripe of timeouts.
+        bob.woken.wake_by_ref();
         assert!(bob.run().is_none());
-        let cid = Task::waiting(&world, "cid");
-        world.clock.advance(2 * TICK);
-        let worker = world.clone();
-        let run = move || {
-            worker.work(lease);
-            (bob.run(), bob)
-        };
-        let ((), (early, mut bob)) = outcomes.race_two(world.sweeper(), run);
-        let result = early.or_else(|| bob.run()).expect("it was woken");
-        outcomes.reach(if result.is_ok() { "granted" } else { "timed out" });
-        assert!(matches!(
-            result.map(|lease| world.work(lease)),
-            Ok(()) | Err(AcquireError::TimedOut)
-        ));
-        world.work(cid.granted());
-        assert_balanced(&world, 2..=3);
+    }
+    let cid = Task::waiting(world, "cid");
+    world.clock.advance(2 * TICK);
+    let worker = world.clone();
+    let run = move || {
+        worker.work(lease);
+        let early = bob.run();
+        let dan = early.is_some().then(|| Task::waiting(&worker, "dan"));
+        (early, bob, dan)
+    };
+    let ((), (early, mut bob, dan)) = outcomes.race_two(world.sweeper(), run);
+    let result = early.or_else(|| bob.run()).expect("it was woken");
+    let grants = 2 + u64::from(result.is_ok()) + u64::from(dan.is_some());
+    outcomes.reach(if result.is_ok() { "granted" } else { "timed out" });
+    assert!(matches!(result.map(|lease| world.work(lease)), Ok(()) | Err(AcquireError::TimedOut)));
+    world.work(cid.granted());
+    if let Some(dan) = dan {
+        world.work(dan.granted());
+    }
+    // No offer was taken back.
+    assert_balanced(world, grants..=grants);
+}
+
+#[test]
+fn a_timeout_against_an_offer_and_a_poll() {
+    for is_polled_again in [false, true] {
+        explore(2, &["granted", "timed out"], move |outcomes| {
+            timeout_against_an_offer_and_a_poll(&World::new(), is_polled_again, outcomes);
+        });
+    }
+}
+
+#[test]
+fn a_timeout_in_the_table_against_an_offer_and_a_poll() {
+    explore(2, &["granted", "timed out"], |outcomes| {
+        timeout_against_an_offer_and_a_poll(
+            &World::with(|table| table.clone().into()),
+            false,
+            outcomes,
+        );
     });
 }
 

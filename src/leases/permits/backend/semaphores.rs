@@ -6,7 +6,7 @@ use super::waiters::WaitList;
 use crate::collections::key_index::KeyIndex;
 use crate::key::is_standard_of_lock;
 use crate::leases::common::role::Role;
-use crate::leases::state::grant::Place;
+use crate::stalled::Place;
 use crate::sync::std_arc::Arc;
 use crate::table::store::hash::Hash;
 

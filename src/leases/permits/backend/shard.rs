@@ -17,6 +17,7 @@ use crate::leases::common::role::{Mode, Role};
 use crate::leases::state::grant::PermitGrant;
 use crate::leases::state::seam::Queue;
 use crate::monitor::stats::Stats;
+use crate::stalled::Ticket;
 use crate::timers::Timer;
 
 pub(super) const NEVER: u64 = u64::MAX;
@@ -321,11 +322,13 @@ impl<K: Clone + 'static> Shard<K> {
         request: PermitRequest,
         waker: Option<Waker>,
         since: u64,
-    ) -> usize {
+    ) -> Ticket {
         self.stats.waits += 1;
         self.stats.waiting += 1;
-        let waiter = PermitWaiter::new(request, semaphore, waker, since);
-        self.semaphores[semaphore].queue.push(&mut self.waiters, waiter)
+        let serial = self.stats.waits as u32;
+        let waiter = PermitWaiter::new(request, semaphore, waker, since, serial);
+        let index = self.semaphores[semaphore].queue.push(&mut self.waiters, waiter) as u32;
+        Ticket { index, serial }
     }
 
     /// Gives a queued waiter a new waker. Returns its former one.
@@ -350,7 +353,7 @@ impl<K: Clone + 'static> Shard<K> {
                 None
             }
             Outcome::Granted { index, serial } => self.by_serial(index, serial).map(|_| index),
-            Outcome::Skipped | Outcome::Closed => None,
+            Outcome::Skipped | Outcome::TimedOut | Outcome::Closed => None,
         };
         (granted, self.waiters.remove(ticket).signal.into_waker())
     }
@@ -360,7 +363,7 @@ impl<K: Clone + 'static> Shard<K> {
         while let Some(ticket) = self.semaphores[semaphore].queue.first() {
             let PermitWaiter { request, since, ref signal, .. } = self.waiters[ticket];
             let Some(term) = signal.offer(now, request.term) else {
-                self.skip(semaphore, ticket);
+                self.send_away(semaphore, ticket, Outcome::Skipped);
                 continue;
             };
             let request = PermitRequest { term, ..request };
@@ -379,16 +382,29 @@ impl<K: Clone + 'static> Shard<K> {
         }
     }
 
-    /// Has a stalled waiter ask again. It was woken already.
+    /// Takes a waiter that has timed out from its queue, and serves those that it held back. The ticket may be stale.
+    pub(super) fn withdraw(&mut self, ticket: Ticket, now: u64, deferred: &mut Deferred<K>) {
+        if let Some(waiter) = self.waiters.get_mut(ticket.index as usize)
+            && waiter.serial == ticket.serial
+            && let Outcome::Waiting = waiter.outcome
+        {
+            let semaphore = waiter.semaphore;
+            deferred.wakers.add(waiter.signal.take());
+            self.send_away(semaphore, ticket.index as usize, Outcome::TimedOut);
+            self.serve(semaphore, now, deferred);
+        }
+    }
+
+    /// Takes a waiter that has no waker from its queue, without a grant.
     #[cold]
-    fn skip(&mut self, semaphore: usize, ticket: usize) {
+    fn send_away(&mut self, semaphore: usize, ticket: usize, outcome: Outcome) {
         self.semaphores[semaphore].queue.unlink(&mut self.waiters, ticket);
-        self.waiters[ticket].outcome = Outcome::Skipped;
+        self.waiters[ticket].outcome = outcome;
         self.stats.waiting -= 1;
     }
 
     /// [Probes](crate::stalled) the waiters behind a grant, unless its request has collected it.
-    pub(super) fn probe_behind(&mut self, index: usize, now: u64, deferred: &mut Deferred<K>) {
+    fn probe_behind(&mut self, index: usize, now: u64, deferred: &mut Deferred<K>) {
         if let PermitEntry { token: None, semaphore, margin, .. } = self.grants[index] {
             // The margin is an eighth of the term, and so a tenth of the grant.
             let granted = margin.saturating_mul(10);

@@ -30,6 +30,8 @@ pub(super) enum Outcome {
     },
     /// It had not answered a probe when its turn came.
     Skipped,
+    /// It was still queued at its timeout.
+    TimedOut,
     Closed,
 }
 
@@ -40,6 +42,7 @@ pub(super) struct PermitWaiter {
     pub(super) request: PermitRequest,
     pub(super) semaphore: usize,
     pub(super) since: u64,
+    pub(super) serial: u32,
     /// The tickets of its neighbours, while it is queued.
     previous: u32,
     next: u32,
@@ -52,9 +55,19 @@ impl PermitWaiter {
         semaphore: usize,
         waker: Option<Waker>,
         since: u64,
+        serial: u32,
     ) -> Self {
         let signal = Signal::new(waker);
-        Self { signal, outcome: Outcome::Waiting, request, semaphore, since, previous: 0, next: 0 }
+        Self {
+            signal,
+            outcome: Outcome::Waiting,
+            request,
+            semaphore,
+            since,
+            serial,
+            previous: 0,
+            next: 0,
+        }
     }
 }
 
@@ -161,7 +174,7 @@ mod tests {
             for arrival in 0..500 {
                 let (list, model) = &mut queues[random.usize(..3)];
                 if model.is_empty() || random.u64(..100) < 35 + seed {
-                    let waiter = PermitWaiter::new(request, 0, None, arrival);
+                    let waiter = PermitWaiter::new(request, 0, None, arrival, 0);
                     model.push((list.push(&mut waiters, waiter), arrival));
                 } else {
                     let (ticket, _) = model.remove(random.usize(..model.len()));

@@ -6,7 +6,8 @@ use core::ptr;
 
 use crate::leases::common::deadline::Deadline;
 use crate::leases::index::lease::IndexedLease;
-use crate::leases::state::grant::{Apart, Grant, Place};
+use crate::leases::state::grant::{Apart, Grant};
+use crate::stalled::Place;
 use crate::sync::UnsafeCell;
 use crate::sync::std_arc::Arc;
 

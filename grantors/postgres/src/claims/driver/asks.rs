@@ -112,7 +112,7 @@ pub(super) struct Asks {
     misses: u32,
     /// No uncollected items have been ready for longer than this. It spares `expire` most scans.
     oldest_ready: Option<Instant>,
-    /// The same for the time since which no caller has wanted them, as it has left or timed out.
+    /// The same for the items of orphans.
     oldest_orphaned: Option<Instant>,
     pub(super) loops: Loops,
     /// To be woken when the lock is released.
@@ -312,10 +312,8 @@ impl Asks {
             let now = Instant::now();
             ask.stage = Stage::Ready(items, now);
             lower(&mut self.oldest_ready, now);
-            if let Some(since) =
-                unwanted_since(now, self.orphans.contains_key(&ticket), ask.deadline)
-            {
-                lower(&mut self.oldest_orphaned, since);
+            if self.orphans.contains_key(&ticket) {
+                lower(&mut self.oldest_orphaned, now);
             }
             self.woken.extend(ask.waker.take());
         });
@@ -352,13 +350,13 @@ impl Asks {
         });
     }
 
-    /// Removes the requests whose items were not collected within `patience`, or within the grace of an orphan or
-    /// after a timeout. A caller that polls later asks again. Returns the items, and when the next request expires.
+    /// Removes the requests whose items were not collected within `patience`, or within the grace of an orphan. A caller
+    /// that polls later asks again. Returns the items, and when the next request expires.
     pub(super) fn expire(&mut self, patience: Duration) -> (Vec<Item>, Option<Instant>) {
         let grace = (GRACE * (1 << self.misses.min(6))).min(patience);
         let next_expiry = |asks: &Self| {
             let ready = asks.oldest_ready.map(|since| since + patience);
-            let orphaned = asks.oldest_orphaned.and_then(|since| since.checked_add(grace));
+            let orphaned = asks.oldest_orphaned.map(|since| since + grace);
             ready.into_iter().chain(orphaned).min()
         };
         let now = Instant::now();
@@ -371,11 +369,10 @@ impl Asks {
         self.asks.retain(|ticket, ask| {
             let Stage::Ready(items, since) = &mut ask.stage else { return true };
             let is_orphan = self.orphans.contains_key(ticket);
-            let unwanted = unwanted_since(*since, is_orphan, ask.deadline);
-            if *since + patience > now && unwanted.is_none_or(|it| now.duration_since(it) < grace) {
+            if *since + if is_orphan { grace } else { patience } > now {
                 lower(&mut self.oldest_ready, *since);
-                if let Some(unwanted) = unwanted {
-                    lower(&mut self.oldest_orphaned, unwanted);
+                if is_orphan {
+                    lower(&mut self.oldest_orphaned, *since);
                 }
                 return true;
             }
@@ -400,11 +397,6 @@ impl Asks {
             }
         }
     }
-}
-
-/// Returns from when on no caller wants items that are ready since a time, if that is ever so.
-fn unwanted_since(ready: Instant, is_orphan: bool, deadline: Option<Instant>) -> Option<Instant> {
-    if is_orphan { Some(ready) } else { deadline.map(|deadline| deadline.max(ready)) }
 }
 
 /// Lowers a bound to `time`.
