@@ -46,7 +46,7 @@ pub(crate) const SUITES: [Suite; 4] = [
 const LEFT_OUT: [&str; 1] = ["tidy"];
 
 /// The modules of the binary `leases`. Each counts as a program, so that a mutant runs only those that reach it.
-const MODULES: [&str; 11] = [
+const MODULES: [&str; 12] = [
     "cancellation",
     "grantor",
     "holder",
