@@ -59,9 +59,10 @@ pub(crate) fn wake_all(wakers: impl IntoIterator<Item = Waker>) {
 pub(crate) struct WakeOnDrop(Option<Waker>);
 
 impl WakeOnDrop {
-    /// Wraps the waker of a waiter. The caller drops the result when it holds no lock.
-    pub(crate) fn new(waker: Waker) -> Self {
-        Self(Some(waker))
+    /// Wraps the waker of a waiter, if it has one. The caller drops the result when it holds no lock.
+    #[inline]
+    pub(crate) fn new(waker: impl Into<Option<Waker>>) -> Self {
+        Self(waker.into())
     }
 }
 

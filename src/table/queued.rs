@@ -16,15 +16,15 @@ use crate::id::HolderId;
 use crate::key::Key;
 use crate::key::hasher::DefaultHashBuilder;
 use crate::key::into_key::IntoKey;
-use crate::stalled::Ticket;
 use crate::table::engine::state::Engine;
 use crate::table::engine::wait::{GrantedOrQueued, NotQueued};
 use crate::table::lease::LeaseGuard;
 use crate::table::lease_table::LeaseTable;
 use crate::table::store::handle::Handle;
 use crate::table::store::hash::Hash;
-use crate::table::waiting::queues::MaxWaiters;
 use crate::table::waiting::waiters::NotGranted;
+use crate::wait_queue::MaxWaiters;
+use crate::wait_queue::Ticket;
 
 #[derive(Clone, Copy)]
 enum Stage {

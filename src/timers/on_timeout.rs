@@ -1,14 +1,11 @@
-//! What a sweep does when a timeout has passed.
-//!
-//! A timeout limits the wait for an offer, and not for the poll. The task may be late, or never run again. So the sweep
-//! *withdraws* a request that is still queued, and leaves one that has an offer to collect that.
+//! What a sweep does when a [timeout](crate::wait_queue#timeouts) has passed.
 
 use core::task::Waker;
 
-use crate::stalled::Place;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::WakeOnDrop;
+use crate::wait_queue::Place;
 
 /// The owner of some wait queues.
 pub(crate) trait Withdraw: Send + Sync {

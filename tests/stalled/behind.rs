@@ -105,9 +105,9 @@ fn an_executor_that_is_less_than_a_term_behind_is_woken_only_for_its_grants() {
     });
 }
 
-/// One probe keeps the executor busy for 300 steps, which is almost five terms.
+/// One roll call keeps the executor busy for 300 steps, which is almost five terms.
 #[test]
-fn a_probe_that_puts_an_executor_behind_causes_no_other() {
+fn a_roll_call_that_puts_an_executor_behind_causes_no_other() {
     queues::with_one_place(&|queue| {
         let mut executor = crowded(&queue, 0);
         for _ in 0..STEPS_PER_TERM * 3 / 2 {

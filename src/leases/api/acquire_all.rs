@@ -17,7 +17,7 @@ use crate::leases::common::error::AcquireError;
 use crate::leases::state::HolderState;
 use crate::sync::convoy::Backoff;
 use crate::sync::std_arc::Arc;
-use crate::table::waiting::queues::MaxWaiters;
+use crate::wait_queue::MaxWaiters;
 
 /// A request for several leases, all or none: await it in a task, or [wait](Self::wait) for it in a thread. Created by
 /// [`Holder::acquire_all`](crate::Holder::acquire_all) and [`RwHolder::exclusive_all`](crate::RwHolder::exclusive_all).

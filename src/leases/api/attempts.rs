@@ -24,8 +24,8 @@ use crate::leases::fast_path::acquire::{self, Started};
 use crate::leases::state::HolderState;
 use crate::sync::convoy::Backoff;
 use crate::sync::std_arc::Arc;
-use crate::table::waiting::queues::MaxWaiters;
 use crate::timers::TimeoutAt;
+use crate::wait_queue::MaxWaiters;
 
 /// A request without a timeout fails after so many consecutive attempts that lost a lease without ever waiting.
 const OVERRUNS_MAX: u32 = 16;

@@ -26,10 +26,10 @@ use crate::leases::state::roster::IfClaimed;
 use crate::leases::state::seam::{Options, Turn};
 use crate::leases::state::tenure::lease_cell::LeaseCell;
 use crate::leases::state::tenure::word::State;
-use crate::stalled::Place;
 use crate::sync::convoy::Spin;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
+use crate::wait_queue::Place;
 
 /// Why a [`Blocked`] request has not queued.
 pub(crate) enum NotQueued {

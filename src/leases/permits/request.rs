@@ -30,8 +30,8 @@ use crate::leases::state::{HolderState, Tenure};
 use crate::sync::convoy::Backoff;
 use crate::sync::std_arc::Arc;
 use crate::table::engine::first_try::FirstTry;
-use crate::table::waiting::queues::MaxWaiters;
 use crate::timers::{OnTimeout, Timebase, TimeoutAt};
+use crate::wait_queue::MaxWaiters;
 
 impl<K: Key> Holder<K> {
     /// Returns a request for one of `limit` permits on a key: a FIFO semaphore whose permits expire unless renewed.

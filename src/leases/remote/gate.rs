@@ -34,8 +34,8 @@ use crate::leases::state::seam::{Composed, Options};
 use crate::leases::state::{HolderState, Tenure};
 use crate::sync::std_arc::Arc;
 use crate::table::engine::first_try::FirstTry;
-use crate::table::waiting::queues::MaxWaiters;
 use crate::timers::TimeoutAt;
+use crate::wait_queue::MaxWaiters;
 
 /// How often a request that does not queue tries a gate that readers are passing through. It also stops after
 /// the time of one [attempt](crate::grantor::Timing::attempt).

@@ -21,10 +21,10 @@ use crate::leases::state::grant::{Apart, Grant};
 use crate::leases::state::remote_grant::RemoteGrant;
 use crate::leases::state::seam::{Options, Turn};
 use crate::leases::state::{LeasesState, Tenure};
-use crate::stalled::Signal;
 use crate::sync::panics;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::{wake_all, weak_waker};
+use crate::wait_queue::Signal;
 
 impl<K: Key> Remote<K> {
     /// Sends the request of a tenure, under the key that the grantor sees.
@@ -126,7 +126,7 @@ impl<K: Key> Remote<K> {
                 Err(AcquireError::TimedOut)
             }
             Stage::Skipped => {
-                // This poll answers the probe, however late.
+                // This poll answers the roll call, however late.
                 let replaced = state.park(id, waker, now);
                 drop(state);
                 drop(replaced);

@@ -10,8 +10,8 @@ use crate::id::{HolderId, Token};
 use crate::leases::common::error::{AcquireError, Cause};
 use crate::leases::common::role::Role;
 use crate::leases::state::remote_grant::RemoteGrant;
-use crate::stalled::{Place, Signal, Ticket};
 use crate::sync::std_arc::Arc;
+use crate::wait_queue::{Place, Signal, Ticket};
 
 /// How far a request has come.
 pub(super) enum Stage {
@@ -19,7 +19,7 @@ pub(super) enum Stage {
     Asked,
     Granted(RemoteGrant),
     Refused(AcquireError),
-    /// It has not answered a probe, and was released. It asks again when it is polled.
+    /// It has not answered a roll call, and was released. It asks again when it is polled.
     Skipped,
     /// It had no grant at its timeout, and was released.
     TimedOut,
@@ -85,11 +85,7 @@ pub(super) struct RemoteTenure<K> {
 impl<K> RemoteTenure<K> {
     /// Returns the place of the request that has this id. Part of its random request id tells it from later ones.
     pub(super) fn place(&self, id: HolderId) -> Place {
-        let random = self.call.id.get();
-        Place {
-            queue: id.get(),
-            ticket: Ticket { index: random as u32, serial: (random >> 32) as u32 },
-        }
+        Place { queue: id.get(), ticket: Ticket(self.call.id.get() as u64) }
     }
 
     /// Returns the grant, once there is one.

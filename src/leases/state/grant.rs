@@ -15,37 +15,27 @@ use crate::leases::common::error::Cause;
 use crate::leases::index::cell::Cell;
 use crate::leases::index::lease::IndexedLease;
 use crate::leases::index::lock::IndexedLock;
-use crate::stalled::{Place, Ticket};
 use crate::sync::atomic::AtomicU64;
 use crate::table::store::handle::{Handle, Valid};
+use crate::wait_queue::{Place, Ticket};
 
 impl Place {
-    /// Set in the ticket of a plain request that waits in the index. Its queue is the address of the cell.
-    const IN_INDEX: u32 = 1 << 31;
-
+    /// Returns the place of a plain request that waits in the index. The ticket's spare bit tells it from one in the table.
     #[inline]
     pub(crate) fn in_index(cell: Cell, ticket: Ticket) -> Self {
-        Self {
-            queue: cell.expose(),
-            ticket: Ticket { index: ticket.index | Self::IN_INDEX, ..ticket },
-        }
+        Self { queue: cell.expose(), ticket: Ticket(ticket.0 | Ticket::SPARE_BIT) }
     }
 
     /// Returns whether a plain request waits in the index, and not in the table.
     #[inline]
     pub(crate) fn is_in_index(self) -> bool {
-        self.ticket.index & Self::IN_INDEX != 0
+        self.ticket.0 & Ticket::SPARE_BIT != 0
     }
 
     /// Returns the cell of a place in the index.
     #[inline(always)]
     pub(crate) fn cell(self) -> Cell {
         Cell::from_exposed(self.queue)
-    }
-
-    #[inline(always)]
-    pub(crate) fn ticket_in_index(self) -> Ticket {
-        Ticket { index: self.ticket.index & !Self::IN_INDEX, ..self.ticket }
     }
 }
 

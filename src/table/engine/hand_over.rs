@@ -5,7 +5,7 @@
 //! 1. Before the lock: make the report of the end, and clone the key if the slot cannot be granted again. A key's code
 //!    may panic, or use the table.
 //! 2. Lock the queues, and find the first waiter. If there is none, end the lease as usual. If the lease has expired
-//!    before its waiter collected it, [probe](crate::stalled) the others first.
+//!    before its waiter collected it, [probe](crate::wait_queue#stalled-waiters) the others first.
 //! 3. Exchange the word: a lease with the next stamp, until the first waiter's deadline.
 //! 4. Store the holder, put the handle into the waiter's entry, and take the entry out of the queue.
 //! 5. Unlock. The waiter is woken when the caller's pin is over.

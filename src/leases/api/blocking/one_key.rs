@@ -16,7 +16,7 @@ use crate::leases::state::HolderState;
 use crate::sync::convoy::{Backoff, Spin, block_for_lease};
 use crate::sync::std_arc::Arc;
 use crate::sync::time;
-use crate::table::waiting::queues::MaxWaiters;
+use crate::wait_queue::MaxWaiters;
 
 /// The request for a key that has stayed held.
 pub(super) struct Unserved<K: Key> {

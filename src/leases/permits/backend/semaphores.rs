@@ -2,13 +2,12 @@
 
 use core::ops::{Deref, Index, IndexMut};
 
-use super::waiters::WaitList;
 use crate::collections::key_index::KeyIndex;
 use crate::key::is_standard_of_lock;
 use crate::leases::common::role::Role;
-use crate::stalled::Place;
 use crate::sync::std_arc::Arc;
 use crate::table::store::hash::Hash;
+use crate::wait_queue::{Place, WaitQueue};
 
 /// Ends a list of grants.
 pub(super) const NONE: usize = usize::MAX;
@@ -70,7 +69,7 @@ pub(super) struct Semaphore<K> {
     pub(super) has_writer: bool,
     /// At most so many of its grants are to be told of the next request that queues. The maximum stands for any number.
     pub(super) listeners: u16,
-    pub(super) queue: WaitList,
+    pub(super) queue: WaitQueue,
     /// Boxed, because only permits that are released out of order need it.
     gaps: Option<Box<Gaps>>,
 }
@@ -124,7 +123,7 @@ impl<K> Semaphore<K> {
 
     #[inline(always)]
     pub(super) fn has_waiters(&self) -> bool {
-        self.queue.len() > 0
+        !self.queue.is_empty()
     }
 }
 
@@ -182,7 +181,7 @@ impl<K> Semaphores<K> {
             unused: 0,
             has_writer: false,
             listeners: 0,
-            queue: WaitList::default(),
+            queue: WaitQueue::EMPTY,
             gaps: None,
         };
         // A user's key may own resources, so it is neither kept while idle nor dropped here.

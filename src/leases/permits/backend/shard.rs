@@ -7,7 +7,7 @@ use std::collections::BinaryHeap;
 
 use super::deferred::Deferred;
 use super::semaphores::{NONE, Semaphore, Semaphores, StoredKey};
-use super::waiters::{Outcome, PermitRequest, PermitWaiter, WaitList};
+use super::waiters::{Offer, PermitRequest, PermitWaiter};
 use crate::clock::TickRate;
 use crate::collections::key_index::{Indexed, KeyIndex};
 use crate::collections::shrink::Shrink;
@@ -17,8 +17,8 @@ use crate::leases::common::role::{Mode, Role};
 use crate::leases::state::grant::PermitGrant;
 use crate::leases::state::seam::Queue;
 use crate::monitor::stats::Stats;
-use crate::stalled::Ticket;
 use crate::timers::Timer;
+use crate::wait_queue::{NotGranted, Ticket, Waiters};
 
 pub(super) const NEVER: u64 = u64::MAX;
 /// The most checks under one hold of the lock. A sweep makes as many in each shard.
@@ -99,7 +99,7 @@ pub(super) struct Shard<K> {
     released: u64,
     pub(super) grants: Slots<PermitEntry>,
     pub(super) semaphores: Semaphores<K>,
-    pub(super) waiters: Slots<PermitWaiter>,
+    pub(super) waiters: Waiters<PermitWaiter>,
     /// When to check each chunk of `grants` for expiry. A check outlives its grant and serves the next ones in that chunk,
     /// so that granting, renewing and releasing rarely touch the heap.
     check_at: Vec<u64>,
@@ -131,7 +131,7 @@ impl<K: Clone + 'static> Shard<K> {
             grants: Slots::default(),
             granted: 0,
             released: 0,
-            waiters: Slots::default(),
+            waiters: Waiters::default(),
             check_at: Vec::new(),
             checks: BinaryHeap::new(),
             timer: Timer::default(),
@@ -316,113 +316,84 @@ impl<K: Clone + 'static> Shard<K> {
     }
 
     /// Queues a request, and returns its ticket.
-    pub(super) fn enqueue(
-        &mut self,
-        semaphore: usize,
-        request: PermitRequest,
-        waker: Option<Waker>,
-        since: u64,
-    ) -> Ticket {
+    pub(super) fn enqueue(&mut self, waiter: PermitWaiter, waker: Waker) -> Ticket {
         self.stats.waits += 1;
-        self.stats.waiting += 1;
-        let serial = self.stats.waits as u32;
-        let waiter = PermitWaiter::new(request, semaphore, waker, since, serial);
-        let index = self.semaphores[semaphore].queue.push(&mut self.waiters, waiter) as u32;
-        Ticket { index, serial }
+        self.semaphores[waiter.semaphore].queue.push(&mut self.waiters, waiter, waker)
     }
 
-    /// Gives a queued waiter a new waker. Returns its former one.
-    pub(super) fn park(&mut self, ticket: usize, waker: Waker, now: u64) -> Option<Waker> {
-        let waiter = &mut self.waiters[ticket];
-        self.semaphores[waiter.semaphore].queue.probes.answer(&mut waiter.signal, waker, now)
+    /// Gives a queued waiter a new waker. Returns a waker to drop.
+    pub(super) fn park(&mut self, ticket: Ticket, waker: Waker, now: u64) -> Option<Waker> {
+        let Some(waiter) = self.waiters.queued(ticket) else { return Some(waker) };
+        self.semaphores[waiter.semaphore].queue.park(&mut self.waiters, ticket, waker, now)
     }
 
-    /// Removes a waiter, and serves those that it held back. Returns the index of its grant, and its waker.
-    pub(super) fn dequeue(
+    /// Takes a waiter out of its queue if it is still there, and serves those that it held back. Returns its waker. The
+    /// ticket may be stale.
+    pub(super) fn withdraw(
         &mut self,
-        ticket: usize,
+        ticket: Ticket,
         now: u64,
         deferred: &mut Deferred<K>,
-    ) -> (Option<usize>, Option<Waker>) {
-        let PermitWaiter { outcome, semaphore, .. } = self.waiters[ticket];
-        let granted = match outcome {
-            Outcome::Waiting => {
-                self.stats.waiting -= 1;
-                self.semaphores[semaphore].queue.unlink(&mut self.waiters, ticket);
-                self.serve(semaphore, now, deferred);
-                None
-            }
-            Outcome::Granted { index, serial } => self.by_serial(index, serial).map(|_| index),
-            Outcome::Skipped | Outcome::TimedOut | Outcome::Closed => None,
-        };
-        (granted, self.waiters.remove(ticket).signal.into_waker())
+    ) -> Option<Waker> {
+        let semaphore = self.waiters.queued(ticket)?.semaphore;
+        let queue = &mut self.semaphores[semaphore].queue;
+        let waker = queue.remove(&mut self.waiters, ticket, NotGranted::TimedOut).waker;
+        self.serve(semaphore, now, deferred);
+        waker
     }
 
     /// Grants the waiters at the front of a queue while there is room. Removes the semaphore if it is left empty.
     pub(super) fn serve(&mut self, semaphore: usize, now: u64, deferred: &mut Deferred<K>) {
-        while let Some(ticket) = self.semaphores[semaphore].queue.first() {
-            let PermitWaiter { request, since, ref signal, .. } = self.waiters[ticket];
-            let Some(term) = signal.offer(now, request.term) else {
-                self.send_away(semaphore, ticket, Outcome::Skipped);
-                continue;
-            };
-            let request = PermitRequest { term, ..request };
+        while let Some((waiter, term)) =
+            self.semaphores[semaphore].queue.next(&mut self.waiters, now, drop)
+        {
+            let request = PermitRequest { term, ..waiter.request };
             // Without room, the semaphore has a holder.
             let Some(index) = self.grant(semaphore, request, now) else { return };
-            self.semaphores[semaphore].queue.unlink(&mut self.waiters, ticket);
-            let waiter = &mut self.waiters[ticket];
-            waiter.outcome = Outcome::Granted { index, serial: self.granted };
-            deferred.wakers.add(waiter.signal.take());
-            self.stats.waiting -= 1;
+            let offer = Offer { index, serial: self.granted };
+            deferred
+                .wakers
+                .add(self.semaphores[semaphore].queue.offer(&mut self.waiters, offer).waker);
             self.stats.hand_overs += 1;
-            self.stats.wait_duration.record(self.rate.duration_floor(now.saturating_sub(since)));
+            self.stats
+                .wait_duration
+                .record(self.rate.duration_floor(now.saturating_sub(waiter.since)));
         }
         if !self.semaphores[semaphore].is_held() {
             deferred.keys.extend(self.semaphores.remove_unless_pinned(semaphore));
         }
     }
 
-    /// Takes a waiter that has timed out from its queue, and serves those that it held back. The ticket may be stale.
-    pub(super) fn withdraw(&mut self, ticket: Ticket, now: u64, deferred: &mut Deferred<K>) {
-        if let Some(waiter) = self.waiters.get_mut(ticket.index as usize)
-            && waiter.serial == ticket.serial
-            && let Outcome::Waiting = waiter.outcome
-        {
-            let semaphore = waiter.semaphore;
-            deferred.wakers.add(waiter.signal.take());
-            self.send_away(semaphore, ticket.index as usize, Outcome::TimedOut);
-            self.serve(semaphore, now, deferred);
-        }
-    }
-
-    /// Takes a waiter that has no waker from its queue, without a grant.
-    #[cold]
-    fn send_away(&mut self, semaphore: usize, ticket: usize, outcome: Outcome) {
-        self.semaphores[semaphore].queue.unlink(&mut self.waiters, ticket);
-        self.waiters[ticket].outcome = outcome;
-        self.stats.waiting -= 1;
-    }
-
-    /// [Probes](crate::stalled) the waiters behind a grant, unless its request has collected it.
-    fn probe_behind(&mut self, index: usize, now: u64, deferred: &mut Deferred<K>) {
+    /// Begins a [roll call](crate::wait_queue#stalled-waiters) behind an expired grant, unless its request has collected it.
+    fn call_roll_behind(&mut self, index: usize, now: u64, deferred: &mut Deferred<K>) {
         if let PermitEntry { token: None, semaphore, margin, .. } = self.grants[index] {
             // The margin is an eighth of the term, and so a tenth of the grant.
             let granted = margin.saturating_mul(10);
-            let queue = &mut self.semaphores[semaphore].queue;
-            queue.probe(&mut self.waiters, granted, now, &mut |waker| deferred.wakers.add(waker));
+            for waker in self.semaphores[semaphore].queue.call_roll(&mut self.waiters, granted, now)
+            {
+                deferred.wakers.add(Some(waker));
+            }
         }
     }
 
     /// Fails all waiters.
     pub(super) fn close(&mut self, deferred: &mut Deferred<K>) {
-        for waiter in self.waiters.values_mut() {
-            if let Outcome::Waiting = waiter.outcome {
-                waiter.outcome = Outcome::Closed;
-                deferred.wakers.add(waiter.signal.take());
-                self.semaphores[waiter.semaphore].queue = WaitList::default();
+        for semaphore in self.waited_for() {
+            let queue = &mut self.semaphores[semaphore].queue;
+            while let Some(waiter) = queue.pop(&mut self.waiters, NotGranted::Closed) {
+                deferred.wakers.add(waiter.waker);
             }
         }
-        self.stats.waiting = 0;
+    }
+
+    /// Returns the semaphores that have waiters.
+    fn waited_for(&self) -> Vec<usize> {
+        let mut found = Vec::new();
+        // Most shards have no waiters, so their semaphores need no scan.
+        if self.waiters.len() > 0 {
+            found.extend(self.semaphores.iter().filter(|it| it.1.has_waiters()).map(|it| it.0));
+        }
+        found
     }
 
     /// Makes sure that a grant is checked no later than just after `deadline`.
@@ -468,7 +439,7 @@ impl<K: Clone + 'static> Shard<K> {
                 deferred.distrusted_until = deferred.distrusted_until.max(deadline);
                 self.stats.expirations += 1;
                 self.stats.expiration_delay.record(self.rate.duration_floor(now - deadline - 1));
-                self.probe_behind(index, now, deferred);
+                self.call_roll_behind(index, now, deferred);
                 let semaphore = self.remove(index);
                 self.serve(semaphore, now, deferred);
             }
@@ -498,8 +469,8 @@ impl<K: Clone + 'static> Shard<K> {
     }
 
     fn free_unused(&mut self) {
-        if self.grants.is_empty() && self.waiters.is_empty() {
-            (self.grants, self.waiters, self.check_at, self.checks) = Default::default();
+        if self.grants.is_empty() && self.waiters.store.is_empty() {
+            (self.grants, self.waiters.store, self.check_at, self.checks) = Default::default();
             self.semaphores.clear_inline();
         }
         self.check_at.truncate(self.grants.chunk_count());
@@ -509,28 +480,30 @@ impl<K: Clone + 'static> Shard<K> {
 
     pub(super) fn stats(&self) -> Stats {
         let (held, releases) = (self.grants.len() as u64, self.released + self.stats.releases);
-        Stats { grants: self.granted, releases, held, ..self.stats }
+        let waiting = self.waiters.len() as u64;
+        Stats { grants: self.granted, releases, held, waiting, ..self.stats }
     }
 
     /// Returns about how much memory the shard uses.
     pub(super) fn bytes(&self) -> usize {
         let checks = self.check_at.capacity() * size_of::<u64>()
             + self.checks.capacity() * size_of::<(u64, usize)>();
-        let slots = self.grants.bytes() + self.waiters.bytes();
+        let slots = self.grants.bytes() + self.waiters.store.bytes();
         size_of::<Self>() + checks + slots + self.semaphores.index.bytes()
     }
 
-    /// Returns the semaphores that have waiters.
+    /// Returns the holders and the waiters of each semaphore that has waiters.
     pub(super) fn queues(&self) -> Vec<Queue<StoredKey<K>>> {
-        // Most shards have no waiters, so their semaphores need no scan.
-        let semaphores =
-            self.semaphores.iter().take(if self.stats.waiting == 0 { 0 } else { usize::MAX });
-        let queue = |(index, semaphore): (usize, &Semaphore<K>)| Queue {
-            key: semaphore.key.clone(),
-            needs_one: semaphore.is_permit,
+        let queue = |index| Queue {
+            key: self.semaphores[index].key.clone(),
+            needs_one: self.semaphores[index].is_permit,
             holders: self.grants_of(index).map(|(_, grant)| (grant.id, grant.serial)).collect(),
-            waiters: semaphore.queue.iter(&self.waiters).map(|waiter| waiter.request.id).collect(),
+            waiters: self.semaphores[index]
+                .queue
+                .iter(&self.waiters)
+                .map(|it| it.request.id)
+                .collect(),
         };
-        semaphores.filter(|(_, semaphore)| semaphore.has_waiters()).map(queue).collect()
+        self.waited_for().into_iter().map(queue).collect()
     }
 }

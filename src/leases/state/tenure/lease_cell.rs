@@ -7,9 +7,9 @@ use core::ptr;
 use crate::leases::common::deadline::Deadline;
 use crate::leases::index::lease::IndexedLease;
 use crate::leases::state::grant::{Apart, Grant};
-use crate::stalled::Place;
 use crate::sync::UnsafeCell;
 use crate::sync::std_arc::Arc;
+use crate::wait_queue::Place;
 
 /// Only the request's future writes it. The tenure's [state](super::word) says what it has, and who may read
 /// that.

@@ -292,7 +292,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Counts the age of a lease from now if it is collected with less than a term left. That may be the rest of a
-    /// [shortened offer](crate::stalled), whose deadline does not tell when it was made.
+    /// [shortened offer](crate::wait_queue#stalled-waiters), whose deadline does not tell when it was made.
     #[cold]
     pub(crate) fn begin_now_if_late(&self) {
         let now = self.holder.time().now();
