@@ -6,13 +6,12 @@ use super::cell::Cell;
 use super::dues::NEVER;
 use crate::collections::positions::Positions;
 use crate::collections::tree::Tree;
-use crate::table::waiting::waiters::to_u32;
 
 /// Queues by their cells, and by the ticks at which their occupants must be checked.
 pub(super) struct Shelf<Q> {
     entries: Slab<Shelved<Q>>,
     by_cell: Positions,
-    by_tick: Tree<(u64, u32), Cell>,
+    by_tick: Tree<(u64, u64), Cell>,
 }
 
 struct Shelved<Q> {
@@ -38,7 +37,7 @@ impl<Q> Shelf<Q> {
     pub(super) fn insert(&mut self, cell: Cell, tick: u64, queue: Q) {
         let id = self.entries.insert(Shelved { queue, tick });
         self.by_cell.insert(cell.address() as u64, id);
-        self.by_tick.insert((tick, to_u32(id)), cell);
+        self.by_tick.insert((tick, id as u64), cell);
     }
 
     pub(super) fn get(&self, cell: Cell) -> Option<&Q> {
@@ -49,7 +48,7 @@ impl<Q> Shelf<Q> {
     pub(super) fn remove(&mut self, cell: Cell) -> Option<Q> {
         let id = self.by_cell.remove(&(cell.address() as u64))?;
         let Shelved { queue, tick } = self.entries.remove(id);
-        self.by_tick.remove((tick, to_u32(id)));
+        self.by_tick.remove((tick, id as u64));
         Some(queue)
     }
 
