@@ -15,7 +15,7 @@ use crate::table::store::hash_range::HashRange;
 use crate::table::store::memory::arena::release::ChunkMap;
 use crate::table::store::page::Page;
 use crate::table::store::word::{DEADLINE_MAX, TAG_MASK};
-use crate::table::waiting::waiters::Request;
+use crate::table::waiting::queues::Request;
 
 /// The parts of a key's hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use core::future::Future;
 use core::hash::BuildHasher;
 use core::mem;
 use core::pin::Pin;
-use core::task::{Context, Poll};
+use core::task::{Context, Poll, ready};
 use core::time::Duration;
 
 use crate::clock::{Clock, QuantaClock};
@@ -22,9 +22,7 @@ use crate::table::lease::LeaseGuard;
 use crate::table::lease_table::LeaseTable;
 use crate::table::store::handle::Handle;
 use crate::table::store::hash::Hash;
-use crate::table::waiting::waiters::NotGranted;
-use crate::wait_queue::MaxWaiters;
-use crate::wait_queue::Ticket;
+use crate::wait_queue::{MaxWaiters, NotGranted, Ticket};
 
 #[derive(Clone, Copy)]
 enum Stage {
@@ -96,10 +94,7 @@ where
                     Err(error) => Err(error),
                 },
                 Stage::Waits(ticket) => {
-                    let outcome = engine.poll_outcome(this.hash, ticket, cx.waker());
-                    if let Err(NotGranted::Waiting) = outcome {
-                        return Poll::Pending;
-                    }
+                    let outcome = ready!(engine.poll_outcome(this.hash, ticket, cx.waker()));
                     this.stage = Stage::Asks;
                     match outcome {
                         Ok(handle) if engine.is_in_time(&handle) => Ok(handle),

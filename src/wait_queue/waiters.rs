@@ -30,12 +30,12 @@ impl Ticket {
     pub(crate) const SPARE_BIT: u64 = 1 << 31;
 
     #[inline(always)]
-    pub(crate) fn new(index: u32, serial: u32) -> Self {
+    pub(super) fn new(index: u32, serial: u32) -> Self {
         Self(u64::from(serial) << 32 | u64::from(index))
     }
 
     #[inline(always)]
-    pub(crate) fn index(self) -> u32 {
+    pub(super) fn index(self) -> u32 {
         (self.0 & (Self::SPARE_BIT - 1)) as u32
     }
 }

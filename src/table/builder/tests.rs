@@ -13,7 +13,7 @@ use crate::table::engine::wait::GrantedOrQueued;
 use crate::table::events::ended::Causes;
 use crate::table::lease_table::LeaseTable;
 use crate::table::store::hash::Hash;
-use crate::table::waiting::queues::MaxWaiters;
+use crate::wait_queue::MaxWaiters;
 
 const TERM: Duration = Duration::from_secs(60);
 /// Bytes of a page whose leases are reported, with the header of its chunk.

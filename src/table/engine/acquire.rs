@@ -38,7 +38,7 @@ use crate::table::store::page::Page;
 use crate::table::store::slot::Slot;
 use crate::table::store::slot_ref::{CachedSlot, SlotRef};
 use crate::table::store::word::Word;
-use crate::table::waiting::waiters::Request;
+use crate::table::waiting::queues::Request;
 
 /// Where a request continues in a protected page.
 #[derive(Clone, Copy)]

@@ -14,7 +14,7 @@ use crate::table::store::handle::Handle;
 use crate::table::store::hash::Hash;
 use crate::table::store::slot::Slot;
 use crate::table::store::slot_ref::SlotRef;
-use crate::table::waiting::waiters::Request;
+use crate::table::waiting::queues::Request;
 
 /// The result of a first attempt.
 #[derive(Clone, Copy)]

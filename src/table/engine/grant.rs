@@ -30,7 +30,7 @@ use crate::table::store::page::Page;
 use crate::table::store::slot::{self, Slot};
 use crate::table::store::slot_ref::{SlotPtr, SlotRef};
 use crate::table::store::word::{AcquireStep, Cause, DEADLINE_MAX, Word, past};
-use crate::table::waiting::waiters::Request;
+use crate::table::waiting::queues::Request;
 
 /// What [`Engine::decide`] has done with a slot.
 pub(super) enum Decision {

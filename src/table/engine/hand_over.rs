@@ -5,7 +5,7 @@
 //! 1. Before the lock: make the report of the end, and clone the key if the slot cannot be granted again. A key's code
 //!    may panic, or use the table.
 //! 2. Lock the queues, and find the first waiter. If there is none, end the lease as usual. If the lease has expired
-//!    before its waiter collected it, [probe](crate::wait_queue#stalled-waiters) the others first.
+//!    before its waiter collected it, [call the roll](crate::wait_queue#stalled-waiters) of the others first.
 //! 3. Exchange the word: a lease with the next stamp, until the first waiter's deadline.
 //! 4. Store the holder, put the handle into the waiter's entry, and take the entry out of the queue.
 //! 5. Unlock. The waiter is woken when the caller's pin is over.
@@ -31,7 +31,7 @@ use crate::table::store::handle::{GrantId, Handle, NewGrant};
 use crate::table::store::hash::Hash;
 use crate::table::store::memory::grant_times;
 use crate::table::store::slot_ref::{SlotPtr, SlotRef};
-use crate::table::store::word::{Cause, DEADLINE_MAX, STAMP_MAX, Word, past};
+use crate::table::store::word::{Cause, DEADLINE_MAX, STAMP_MAX, past};
 use crate::table::waiting::queues::{AnyKey, FirstWaiter, Queues, Serial};
 
 /// A hand-over that is not finished: the exchange is made, and the rest is left to do. The end of the lease is reported
@@ -224,7 +224,10 @@ impl<K: Key> Shard<K> {
         // 2. Find the first waiter.
         let mut queues = self.queues.lock();
         if matches!(ending, Some(Cause::Expired)) {
-            probe_if_uncollected(&mut queues, slot.identity(), word, ctx.now, ctx.pinned);
+            wake_later(
+                queues.call_roll_if_offered(slot.identity(), word.stamp(), ctx.now),
+                ctx.pinned,
+            );
         }
         let Some(first) = queues.first(slot.identity(), orphan, ctx.now) else {
             let next = match ending {
@@ -353,11 +356,10 @@ impl<K: Key> Shard<K> {
     }
 }
 
-/// Probes the waiters of a slot, if its expired lease was an offer to one of them. They are woken when the pin ends.
+/// Wakes waiters when the pin ends.
 #[cold]
-fn probe_if_uncollected(queues: &mut Queues, identity: u64, word: Word, now: u64, pinned: &Pinned) {
-    let Some(heir) = queues.heir_of(identity, word.stamp()) else { return };
-    for waker in queues.probe_behind(heir, now) {
+fn wake_later(wakers: Vec<Waker>, pinned: &Pinned) {
+    for waker in wakers {
         pinned.wake_later(WakeOnDrop::new(waker));
     }
 }

@@ -21,7 +21,7 @@ use crate::table::store::hash::Hash;
 use crate::table::store::insertion::InsertionWord;
 use crate::table::store::page::{CHURN_INSERTIONS_MAX, Page, SPARSE_KEYS_MAX};
 use crate::table::store::slot_ref::SlotRef;
-use crate::table::waiting::waiters::Request;
+use crate::table::waiting::queues::Request;
 
 /// What must happen to a page that still has free slots, before it takes another key.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -22,7 +22,7 @@ use crate::table::store::handle::{Handle, NewGrant};
 use crate::table::store::hash::Hash;
 use crate::table::store::slot_ref::SlotRef;
 use crate::table::store::word::STAMP_MAX;
-use crate::table::waiting::waiters::Request;
+use crate::table::waiting::queues::Request;
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Grants a resource by key, even if `former_holder` has it: that lease then ends, even while others wait.

@@ -128,7 +128,7 @@ fn preallocated_pages_keep_their_computed_addresses() {
 fn a_sweep_opens_the_half_of_a_split_behind_an_unfinished_merge() {
     use crate::clock::Clock;
     use crate::table::store::hash_range::HashRange;
-    use crate::table::waiting::waiters::Request;
+    use crate::table::waiting::queues::Request;
 
     let clock = ManualClock::new();
     let table = builder().clock(clock.clone()).build().unwrap();

@@ -20,7 +20,7 @@ use crate::table::store::incarnations::{Incarnations, Supply};
 use crate::table::store::page::Page;
 use crate::table::store::slot::SLOTS;
 use crate::table::store::word::{DEADLINE_MAX, INCARNATION_MAX, STAMP_BITS, STAMP_MAX};
-use crate::table::waiting::waiters::Request;
+use crate::table::waiting::queues::Request;
 use crate::threads::alarm::Sleeper;
 
 const TERM: Duration = Duration::from_secs(60);

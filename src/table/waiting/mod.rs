@@ -9,4 +9,3 @@
 
 pub(crate) mod locked;
 pub(crate) mod queues;
-pub(crate) mod waiters;
