@@ -113,8 +113,8 @@ unsafe fn advise(start: *mut u8, bytes: usize, advice: Advice) -> Result<(), io:
 fn lacks_cold() -> bool {
     // A kernel that takes the advice reports that nothing is mapped there.
     // SAFETY: it is no purge.
-    let probe = unsafe { advise(ptr::null_mut(), os_page(), Advice::Cold) };
-    probe.is_err_and(|kind| kind != io::ErrorKind::OutOfMemory)
+    let advised = unsafe { advise(ptr::null_mut(), os_page(), Advice::Cold) };
+    advised.is_err_and(|kind| kind != io::ErrorKind::OutOfMemory)
 }
 
 /// Returns whether a huge page has no room for more than `len` items.

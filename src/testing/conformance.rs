@@ -4,15 +4,15 @@
 //! test, which uses fresh keys, so you can reuse a database. A grantor may keep the waiters of silent processes, or
 //! [drop them](crate::grantor#the-rules): both pass.
 
+mod bench;
 mod checks;
-mod probe;
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod tests;
 
 use core::fmt;
 use core::time::Duration;
 
-use self::probe::Bench;
+use self::bench::Bench;
 use crate::grantor::{Grantor, Timing, TimingError};
 
 /// A rule of the grantor [contract](crate::grantor#the-rules).

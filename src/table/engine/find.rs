@@ -69,7 +69,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     #[inline(always)]
     pub(crate) fn locate_new(&self, key: &K) -> Hash {
         let hash = Hash::of(&self.hasher, key);
-        self.guess_page_by_directory(hash).prefetch_probe(hash);
+        self.guess_page_by_directory(hash).prefetch_search(hash);
         hash
     }
 

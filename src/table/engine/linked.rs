@@ -108,7 +108,7 @@ impl<K, H> LinkedPage<'_, K, H> {
             Candidate::Tagged(index) => index,
             Candidate::Other(index) => return Err(index),
         };
-        // SAFETY: the index is from a probe of the page.
+        // SAFETY: the index is from a search of the page.
         let slot = unsafe { page.slot_at(index) };
         // SAFETY: `self.hazard` was fenced and confirmed for this page.
         match unsafe { slot.word_of(key) } {

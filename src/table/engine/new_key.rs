@@ -91,7 +91,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
         // 3. Claim the slot. This CAS confirms all that was read above, and keeps the page in its life from here on.
         let (index, expected) = unused;
-        // SAFETY: the index is from a probe of the page.
+        // SAFETY: the index is from a search of the page.
         let slot = unsafe { page.slot_at(index) };
         let claimed = expected.claimed(time)?;
         slot.try_claim(expected, claimed).ok()?;

@@ -4,7 +4,7 @@ use core::time::Duration;
 use std::time::Instant;
 
 use super::Rule;
-use super::probe::{Bench, Checked, Process, Sent};
+use super::bench::{Bench, Checked, Process, Sent};
 use crate::grantor::message::Answer;
 use crate::grantor::{Grantor, Listed, Payload, Pool, RequestId, Timing};
 use crate::id::Token;

@@ -50,7 +50,7 @@ impl<'a, G: Grantor<String>> Bench<'a, G> {
 
     pub(super) fn process_with(&self, timing: Timing) -> Process<G> {
         let (start, passed) = (self.start, self.passed.clone());
-        let client = Probe { start, passed, answers: Mutex::default() };
+        let client = RecordingClient { start, passed, answers: Mutex::default() };
         Process { grantor: (self.connect)(timing), client: Arc::new(client), timing }
     }
 
@@ -107,14 +107,14 @@ impl<'a, G: Grantor<String>> Bench<'a, G> {
 }
 
 /// The answers to one process, with their times.
-struct Probe {
+struct RecordingClient {
     /// `None`: the time passes by hand.
     start: Option<Instant>,
     passed: Arc<AtomicU64>,
     answers: Mutex<Vec<(RequestId, u64, u64, Answer)>>,
 }
 
-impl Client<String> for Probe {
+impl Client<String> for RecordingClient {
     fn now(&self) -> u64 {
         let micros = self.start.map(|start| (time::now() - start).as_micros() as u64);
         // Relaxed: as in `Bench::pass`.
@@ -132,7 +132,7 @@ impl Client<String> for Probe {
 /// A process that is connected to the grantor.
 pub(super) struct Process<G> {
     grantor: G,
-    client: Arc<Probe>,
+    client: Arc<RecordingClient>,
     pub(super) timing: Timing,
 }
 
@@ -274,7 +274,7 @@ impl<G: Grantor<String>> Sent<'_, G> {
         self.number.set(NUMBERS.fetch_add(1, Ordering::Relaxed));
         let client = &self.process.client;
         self.at.set(client.now());
-        let weak: Weak<Probe> = Arc::downgrade(client);
+        let weak: Weak<RecordingClient> = Arc::downgrade(client);
         let message = Message {
             stored_key: None,
             client: weak,
