@@ -1,41 +1,9 @@
 //! The operations on leases.
 //!
-//! A lease is one 64-bit word, in a slot of a page. Every change is a CAS of that word, in `Slot::transition`. Pages are
-//! replaced and their memory is reused, so an operation protects its page with a hazard pointer, in one of three ways:
+//! A lease is one 64-bit word, in a slot of a page. Every change is a CAS of that word, in `Slot::transition`.
 //!
-//! | | Fence | May read | Begins in |
-//! |---|---|---|---|
-//! | a **peek** | only when the thread moves to another page | atomics, which a CAS or a second load of the word validates | `begin_peek` |
-//! | a [**linked peek**](linked) | always; the next peek there needs none | all of one page, including its keys | `begin_linked_peek` |
-//! | a **pin** | for each page | any pages, which it may also replace | `pin` |
-//!
-//! The calls below start with a peek, and pin only if they find something unusual. Rarer ones, such as `revoke`, always pin.
-//! `inspect` takes the steps of a linked peek with a pin's hazard pointer. `docs/internals/protocol.md` has the proofs.
-//!
-//! # Terms
-//!
-//! | Term | Meaning |
-//! |---|---|
-//! | **stamp** | the part of a word that counts its slot's grants |
-//! | **life** | one use of a page's memory, until the page is replaced |
-//! | **draft** | a page that a replacement is still filling, and may discard |
-//! | **floor** | the first tick of a page's current life, above all ticks of its earlier lives |
-//! | to **bury** a slot | to mark it dead, so that its key moves to a new slot |
-//!
-//! Comments cite the protocol's invariants by number. The calls below rely on these:
-//!
-//! | | Invariant |
-//! |---|---|
-//! | **P1** | A slot's word and its page's time decide what becomes of a lease. |
-//! | **P2** | Between two restarts of a page, a slot's word never repeats (but for two harmless cases), so a CAS has no ABA problem. |
-//! | **P4** | What a peek reads counts only after a CAS or a second load of the word. |
-//! | **P5** | A key has at most one living slot in the pages that are not frozen. |
-//! | **P7** | No operation acts on a draft. |
-//! | **P8** | Only one thread at a time may be about to store a slot's holder. |
-//! | **P9** | The tokens of a key increase. |
-//! | **P10** | A page's `top` is raised before a word gets a later tick. The floor of its next life is above `top`. |
-//! | **P12** | A page is scheduled for the sweeper no later than its first expiry, or is on its stack of due pages. |
-//! | **P14** | A lease with waiters has the waited bit, and ends only under the lock of the queues, unless its holder reacquires it. |
+//! Each call below first tries a *peek*: an optimistic operation on one page, like a seqlock read. If it finds something
+//! unusual, it starts again under a *pin*, which is [slower, but can do everything](#peeks-and-pins).
 //!
 //! # A grant, a rejection or a takeover
 //!
@@ -76,7 +44,22 @@
 //!   expired lease of that page with a CAS, and schedules the page again.
 //! - A page [replacement](replace) may leave it behind. A lease with waiters is [handed over](hand_over) instead.
 //!
+//! # Peeks and pins
+//!
+//! Pages are replaced and their memory is reused, so an operation protects its page with a hazard pointer, in one of three ways:
+//!
+//! | | Fence | May read | Begins in |
+//! |---|---|---|---|
+//! | a **peek** | only when the thread moves to another page | atomics, which a CAS or a second load of the word validates | `begin_peek` |
+//! | a [**linked peek**](linked) | always; the next peek there needs none | all of one page, including its keys | `begin_linked_peek` |
+//! | a **pin** | for each page | any pages, which it may also replace | `pin` |
+//!
+//! Rare calls, such as `revoke`, always pin. `inspect` takes the steps of a linked peek with a pin's hazard pointer.
+//!
 //! # The files
+//!
+//! Their comments use the terms of `docs/internals/protocol.md` (*stamp*, *life*, *floor*, *draft*, *bury*), and cite its
+//! invariants by number, as in "invariant P8". That page also has the proofs.
 //!
 //! The operations are methods of two types: `Shard`, for what concerns one shard, and `Engine`, which all handles of a table
 //! share. A method calls only methods of files that stand further up in this list:
