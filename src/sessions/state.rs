@@ -25,7 +25,7 @@ use crate::id::Token;
 use crate::mem::os::simulated::Words;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::locals;
-use crate::table::store::word::{STAMP_BITS, token_parts};
+use crate::table::store::word::{TAG_BITS, token_parts};
 
 /// The cell is not idle.
 const BUSY: u64 = 1;
@@ -42,11 +42,11 @@ const IN_RESERVE: u64 = 0;
 pub(super) struct Snapshot(u64);
 
 impl Snapshot {
-    /// A stamp leaves its top bit unused, which makes room for [`BUSY`].
+    /// A token has a spare bit above its stamp, which makes room for [`BUSY`].
     #[inline(always)]
     fn idle(token: Token) -> Self {
         let (incarnation, stamp) = token_parts(token.get());
-        Self(incarnation << STAMP_BITS | stamp << 1)
+        Self(incarnation << TAG_BITS | stamp << 1)
     }
 
     /// The mark is the address of a thread-local, which no other living thread has.

@@ -2,8 +2,8 @@
 
 use leasehold::fuzzing::{Cause, Fields, Look, Outcome, STAMP_MAX, State, Step};
 
-/// Returns the bits of a word: `[tick 42 | stamp 17 | waited 1 | frozen 1 | state 3]`. The lowest two bits of a vacant
-/// word's tick are its cause.
+/// Returns the bits of a word: `[tick 42 | unused 5 | stamp 12 | waited 1 | frozen 1 | state 3]`. The lowest two bits of
+/// a vacant word's tick are its cause.
 pub(super) fn bits(fields: Fields) -> u64 {
     let Fields { tick, stamp, state, waited, frozen } = fields;
     let (state, cause) = match state {

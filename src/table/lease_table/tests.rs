@@ -19,7 +19,7 @@ use crate::table::store::hash::Hash;
 use crate::table::store::incarnations::{Incarnations, Supply};
 use crate::table::store::page::Page;
 use crate::table::store::slot::SLOTS;
-use crate::table::store::word::{DEADLINE_MAX, INCARNATION_MAX, STAMP_BITS, STAMP_MAX};
+use crate::table::store::word::{DEADLINE_MAX, INCARNATION_MAX, STAMP_MAX, TAG_BITS};
 use crate::table::waiting::waiters::Request;
 use crate::threads::alarm::Sleeper;
 
@@ -74,7 +74,7 @@ fn inv_12_incarnations_end_in_an_error_and_do_not_wrap() {
     let me = HolderId::new(1).unwrap();
     Arc::get_mut(&mut table.engine).unwrap().count_incarnations_after(INCARNATION_MAX - 1);
     let last = table.try_acquire(&1, me, TERM).unwrap();
-    assert_eq!(last.token().get() >> STAMP_BITS, INCARNATION_MAX);
+    assert_eq!(last.token().get() >> TAG_BITS, INCARNATION_MAX);
     for key in 2..100 {
         assert_eq!(table.try_acquire(&key, me, TERM).unwrap_err(), TryAcquireError::Exhausted);
         assert_eq!(table.resource(&key).unwrap_err(), ResourceError::Exhausted);
@@ -93,7 +93,7 @@ fn inv_12_incarnations_end_in_an_error_and_do_not_wrap() {
 fn inv_11_no_two_keys_of_a_table_have_the_same_incarnation() {
     let table = builder().shards(8).build().unwrap();
     let me = HolderId::new(1).unwrap();
-    let incarnation = |key| table.try_acquire(&key, me, TERM).unwrap().token().get() >> STAMP_BITS;
+    let incarnation = |key| table.try_acquire(&key, me, TERM).unwrap().token().get() >> TAG_BITS;
     let incarnations: std::collections::HashSet<u64> = (0..4000).map(incarnation).collect();
     assert_eq!(incarnations.len(), 4000);
 }

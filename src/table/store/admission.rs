@@ -15,7 +15,7 @@ use crate::mem::boxed::boxed_slice;
 use crate::sync::std_atomic::{AtomicBool, AtomicU8, AtomicU16, Ordering};
 use crate::sync::std_once::OnceLock;
 use crate::table::store::hash::Hash;
-use crate::table::store::word::STAMP_BITS;
+use crate::table::store::word::TAG_BITS;
 
 /// Models and fuzz targets use few keys, and must reach every branch with them.
 const SCALED_DOWN: bool = cfg!(any(leasehold_loom, fuzzing));
@@ -123,7 +123,7 @@ impl Admission {
     #[inline]
     pub(crate) fn record_insertion(&self, hash: Hash, now: u64) {
         // The bits above the tag select neither the slot nor, in practice, the page.
-        if (hash.bits() >> STAMP_BITS).trailing_zeros() >= SAMPLE.ilog2() {
+        if (hash.bits() >> TAG_BITS).trailing_zeros() >= SAMPLE.ilog2() {
             self.sample(hash, now);
         }
     }
@@ -131,7 +131,7 @@ impl Admission {
     #[cold]
     fn sample(&self, hash: Hash, now: u64) {
         let Some(history) = self.history.get().filter(|_| self.admits_repeats) else { return };
-        let index = ((hash.bits() >> STAMP_BITS) / SAMPLE) as usize % FINGERPRINTS;
+        let index = ((hash.bits() >> TAG_BITS) / SAMPLE) as usize % FINGERPRINTS;
         let fingerprint = hash.bits().wrapping_add(now / self.period) as u8;
         // Relaxed, both: a lost update only skews the sample.
         let previous = history.fingerprints[index].swap(fingerprint, Ordering::Relaxed);

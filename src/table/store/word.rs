@@ -1,15 +1,15 @@
 //! One lease in 64 bits, and the rules by which it changes.
 //!
 //! ```text
-//!  63                  22 21           5 4        3        2..0
-//! ┌──────────────────────┬──────────────┬────────┬────────┬───────┐
-//! │ tick 42              │ stamp 17     │ waited │ frozen │ state │
-//! └──────────────────────┴──────────────┴────────┴────────┴───────┘
+//!  63      22 21      17 16       5 4        3        2..0
+//! ┌──────────┬──────────┬──────────┬────────┬────────┬───────┐
+//! │ tick 42  │ unused 5 │ stamp 12 │ waited │ frozen │ state │
+//! └──────────┴──────────┴──────────┴────────┴────────┴───────┘
 //! ```
 //!
 //! - *tick*: counts from the page's base. In a leased word it is the deadline. In a vacant word it is when the resource
 //!   was last known to be in use, and its two lowest bits say how the last lease ended.
-//! - *stamp*: numbers the grants of the slot. The claim and each grant raise it by one. It fills the lower 12 bits of its field.
+//! - *stamp*: numbers the grants of the slot. The claim and each grant raise it by one.
 //! - *waited*: only a thread that has the lock of the shard's queues may end the lease or grant the resource to another
 //!   holder. The bit is set if requests wait for the resource, or did until lately. The first subscription sets it on
 //!   every lease, so that its release takes the slow path, which reports it.
@@ -17,8 +17,8 @@
 //!
 //! A [`Word`] is a snapshot, and no function here stores anything. A function that is named after a state or an event
 //! (`claimed`, `granted`, `vacated`) returns the word after that transition. [`acquire`](Word::acquire) and
-//! [`renew`](Word::renew) choose the transition: their result says what the caller must do next. The caller exchanges
-//! the word by `Slot::transition`; if another thread was first, it decides again by the word that it found.
+//! [`renew`](Word::renew) choose the transition: their result says what the caller must do next. The caller makes
+//! the CAS in `Slot::transition`. If that fails, it decides again from the word that it found.
 //!
 //! A peek skips `acquire`. It only grants words that are neither frozen nor waited, which leaves
 //! [`granted_if_stamp_left`](Word::granted_if_stamp_left).
@@ -33,10 +33,6 @@ use crate::id::HolderId;
 pub(crate) const TICK_BITS: u32 = 42;
 /// The largest tick of a word.
 pub(crate) const TICK_MAX: u64 = (1 << TICK_BITS) - 1;
-/// The number of bits that a token has for its stamp. The highest is always zero, which the state of a session relies on.
-pub(crate) const STAMP_BITS: u32 = 13;
-/// The width of the stamp's field in a word. A stamp fills only its lower bits.
-const WORD_STAMP_BITS: u32 = 17;
 /// The last stamp. A vacant slot that has it is *dead*: it is not granted again until its page begins another life.
 /// Tiny in models and in the stress build, so that their slots run out of stamps all the time.
 pub(crate) const STAMP_MAX: u64 = if cfg!(any(leasehold_loom, leasehold_shuttle)) {
@@ -46,12 +42,6 @@ pub(crate) const STAMP_MAX: u64 = if cfg!(any(leasehold_loom, leasehold_shuttle)
 } else {
     STAMP_MASK
 };
-/// The number of bits of an incarnation within a token.
-pub(crate) const INCARNATION_BITS: u32 = 64 - STAMP_BITS;
-/// The bits of a hash that are its tag. They are in the same place within an identity.
-pub(crate) const TAG_MASK: u64 = (1 << STAMP_BITS) - 1;
-/// The last incarnation.
-pub(crate) const INCARNATION_MAX: u64 = (1 << INCARNATION_BITS) - 1;
 
 /// A vacant word's tick is less than this above the time at which the word was made, as its two lowest bits are
 /// replaced by the [`Cause`].
@@ -65,13 +55,13 @@ const WAITED: u64 = 0b1_0000;
 /// The state, with the bits that must be zero in a *plain* word: one that is neither frozen nor waited.
 const PLAIN_MASK: u64 = STATE_MASK | FROZEN | WAITED;
 const STAMP_SHIFT: u32 = 5;
-const TICK_SHIFT: u32 = STAMP_SHIFT + WORD_STAMP_BITS;
-/// Only the bits that a stamp fills. The compiler then knows that one below the last has a successor within them.
-const STAMP_MASK: u64 = (1 << (STAMP_BITS - 1)) - 1;
+const TICK_SHIFT: u32 = u64::BITS - TICK_BITS;
+/// It leaves out the unused bits, so the compiler knows that a stamp below the last has a successor within the mask.
+const STAMP_MASK: u64 = (1 << 12) - 1;
 const STAMP_ONE: u64 = 1 << STAMP_SHIFT;
 const CAUSE_MASK: u64 = 0b11;
 
-const _: () = assert!(TICK_SHIFT + TICK_BITS == u64::BITS);
+const _: () = assert!(STAMP_MASK << STAMP_SHIFT < 1 << TICK_SHIFT);
 const _: () = assert!(STAMP_MAX <= STAMP_MASK && STAMP_MAX >= 2);
 
 /// The state of a slot.
@@ -87,7 +77,7 @@ pub(crate) enum State {
     Held,
     /// A lease that was revoked with a grace: its holder can release it, but not renew it.
     Closing,
-    /// A lease that a check or a renewal found to be over. That is stored, so that the lease is not valid again if the
+    /// A lease that a check or a renewal found expired. That is stored, so that the lease is not valid again if the
     /// clock steps back. Other holders can take the resource over by the same rule as from `Held`.
     Expired,
     /// A [session](session::SessionState::Bound).
@@ -113,17 +103,16 @@ pub(crate) enum Cause {
     Taken,
 }
 
-/// The word of a slot, as one load or exchange found it.
+/// The word of a slot, as one load or CAS found it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Word(u64);
 
 /// What a caller that asks for a lease must do next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AcquireStep {
-    /// Exchange the word for `next`, which is the caller's lease. `ended` is how the lease ends that it replaces.
+    /// CAS to `next`, which is the caller's lease. `ended` says how the replaced lease ends, if there is one.
     Grant { next: Word, ended: Option<Cause> },
-    /// Exchange the word for `next`, which is dead, and continue in another slot. `ended` is how the lease ends that
-    /// was in the word.
+    /// CAS to `next`, which is dead, and continue in another slot. `ended` is as for `Grant`.
     Bury { next: Word, ended: Option<Cause> },
     /// Search again: the slot is dead, and the resource has another slot or gets one.
     Dead,
@@ -138,11 +127,11 @@ pub(crate) enum AcquireStep {
 /// What a caller that renews or checks its lease must do next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RenewStep {
-    /// Exchange the word for this one, which has the later deadline.
+    /// CAS to this word, which has the later deadline.
     Renew(Word),
     /// Nothing: the lease is valid, and its deadline is late enough.
     Unchanged,
-    /// Exchange the word for this one, and only then report that the lease has expired.
+    /// CAS to this word, and only then report that the lease has expired.
     Expire(Word),
     /// Report that the lease has expired. The word says so already.
     Expired,
@@ -230,7 +219,7 @@ impl Word {
         }
     }
 
-    /// Returns whether there is a lease in the word. It may be over: then it stays until a thread ends it.
+    /// Returns whether there is a lease in the word. An expired one stays until a thread ends it.
     #[inline]
     pub(crate) fn is_leased(self) -> bool {
         self.0 & STATE_MASK >= State::Held as u64
@@ -254,10 +243,7 @@ impl Word {
         self.0 & STATE_MASK == State::Vacant as u64 && self.stamp() == STAMP_MAX
     }
 
-    /// Returns whether the holder may act on its lease.
-    ///
-    /// At the deadline's own tick a lease is neither valid nor [reclaimable](Self::is_reclaimable). That tick is the
-    /// slack between two threads that read the clock.
+    /// Returns whether the holder may act on its lease. That ends one tick before the lease is [`past`] its deadline.
     #[inline]
     pub(crate) fn is_valid(self, now: u64) -> bool {
         matches!(self.state(), State::Held | State::Closing) && now < self.tick()
@@ -282,8 +268,7 @@ impl Word {
         self.0 & (CAUSE_MASK << TICK_SHIFT | PLAIN_MASK) == State::Vacant as u64
     }
 
-    /// Returns whether the word is vacant because the last holder released its lease, or because the slot was never
-    /// granted.
+    /// Returns whether the word is vacant because its last lease was released, or because it never had one.
     #[inline]
     pub(crate) fn is_released(self) -> bool {
         self.0 & (CAUSE_MASK << TICK_SHIFT | STATE_MASK) == State::Vacant as u64
@@ -355,9 +340,8 @@ impl Word {
         (self.stamp() != STAMP_MAX).then(|| self.granted(deadline))
     }
 
-    /// Grants the slot until `deadline`, with the next stamp (any published state, or an announced
-    /// claim, `→ Held`). The caller has checked
-    /// that there is a next stamp.
+    /// Grants the slot until `deadline`, with the next stamp (any published state, or an announced claim, `→ Held`).
+    /// The caller has checked that there is a next stamp.
     #[inline(always)]
     pub(crate) fn granted(self, deadline: u64) -> Self {
         debug_assert!(deadline <= TICK_MAX && self.stamp() < STAMP_MAX);
@@ -366,8 +350,7 @@ impl Word {
         Self((deadline << TICK_SHIFT) + stamp + State::Held as u64)
     }
 
-    /// Grants the slot to the first waiter, as [`granted`](Self::granted) does. If `others_wait`, sets the waited bit
-    /// again.
+    /// Like [`granted`](Self::granted), for the first waiter. Sets the waited bit if `others_wait`.
     pub(crate) fn handed_over(self, deadline: u64, others_wait: bool) -> Self {
         let next = self.granted(deadline);
         if others_wait { next.waited() } else { next }
@@ -383,7 +366,8 @@ impl Word {
     /// Revokes a lease with a grace that ends at `until` (`Held → Closing`, or `Closing` with less time). The deadline
     /// never rises.
     pub(crate) fn closing(self, until: u64) -> Self {
-        self.keep_waited(Self::new(self.tick().min(until), self.stamp(), State::Closing))
+        let closing = Self::new(self.tick().min(until), self.stamp(), State::Closing);
+        Self(closing.0 | self.0 & WAITED)
     }
 
     /// Ends a lease (any leased state `→ Vacant`). `last_use` is when the resource was last known to be in use.
@@ -448,12 +432,6 @@ impl Word {
     const fn with_state(self, state: State) -> Self {
         Self(self.0 & !STATE_MASK | state as u64)
     }
-
-    /// Returns `next` with the waited bit of this word.
-    #[inline]
-    const fn keep_waited(self, next: Self) -> Self {
-        Self(next.0 | self.0 & WAITED)
-    }
 }
 
 // ---- decisions: which transition -------------------------------------------------------------------
@@ -489,7 +467,7 @@ impl Word {
     }
 
     /// Returns how the lease in the word ends if its own holder is granted the resource again at `now`. Returns `None`
-    /// if the lease is being revoked: until it is over, its holder is refused like any other.
+    /// if the lease is being revoked: until it has ended, its holder is rejected like any other.
     pub(crate) fn end_by_reacquire(self, now: u64) -> Option<Cause> {
         match self.state() {
             _ if !self.is_valid(now) => Some(Cause::Expired),
@@ -540,41 +518,50 @@ impl fmt::Debug for Word {
 
 // ---- the fields beside the word --------------------------------------------------------------------
 
-/// Packs a grant's token: `[incarnation 51 | stamp 13]`.
+/// The width of a key's *tag*, which is a part of its hash. It is in the lowest bits of the hash and of the identity.
+pub(crate) const TAG_BITS: u32 = 13;
+pub(crate) const TAG_MASK: u64 = (1 << TAG_BITS) - 1;
+/// The width of an *incarnation*: the number that a key gets whenever it is inserted.
+pub(crate) const INCARNATION_BITS: u32 = 64 - TAG_BITS;
+pub(crate) const INCARNATION_MAX: u64 = (1 << INCARNATION_BITS) - 1;
+const HOLDER_STAMP_SHIFT: u32 = 51;
+
+// A token has a spare bit above its stamp, which the state of a session relies on.
+const _: () = assert!(STAMP_MASK << 1 <= TAG_MASK);
+
+/// Packs a slot's `identity` field: `[incarnation 51 | tag 13]`.
+#[inline]
+pub(crate) const fn identity_bits(tag: u64, incarnation: u64) -> u64 {
+    incarnation << TAG_BITS | tag
+}
+
+#[inline]
+pub(crate) const fn identity_incarnation(bits: u64) -> u64 {
+    bits >> TAG_BITS
+}
+
+/// Packs a grant's token, which is the identity with the stamp in place of the tag: `[incarnation 51 | zero 1 | stamp 12]`.
 #[inline]
 pub(crate) const fn token_bits(incarnation: u64, stamp: u64) -> u64 {
-    incarnation << STAMP_BITS | stamp
+    incarnation << TAG_BITS | stamp
 }
 
 /// Returns the incarnation and the stamp of a token.
 #[inline]
 pub(crate) const fn token_parts(token: u64) -> (u64, u64) {
-    (token >> STAMP_BITS, token & ((1 << STAMP_BITS) - 1))
+    (token >> TAG_BITS, token & TAG_MASK)
 }
 
-/// Packs a slot's `holder` field: `[stamp 13 | unused 5 | holder id 46]`. The id is 0 if the grant of that stamp has no holder.
+/// Packs a slot's `holder` field: `[zero 1 | stamp 12 | unused 5 | holder id 46]`. The id is 0 if that grant has no holder.
 #[inline]
 pub(crate) const fn holder_bits(stamp: u64, holder: u64) -> u64 {
-    stamp << (64 - STAMP_BITS) | holder
+    stamp << HOLDER_STAMP_SHIFT | holder
 }
 
 /// Returns the stamp and the holder id of a `holder` field.
 #[inline]
 pub(crate) const fn holder_parts(bits: u64) -> (u64, u64) {
-    (bits >> (64 - STAMP_BITS), bits & HolderId::MAX)
-}
-
-/// Packs a slot's `identity` field: `[incarnation 51 | tag 13]`. The incarnation is a number that the key gets whenever
-/// it is put into the table; the tag is a part of its hash.
-#[inline]
-pub(crate) const fn identity_bits(tag: u64, incarnation: u64) -> u64 {
-    incarnation << STAMP_BITS | tag
-}
-
-/// Returns the incarnation of an `identity` field.
-#[inline]
-pub(crate) const fn identity_incarnation(bits: u64) -> u64 {
-    bits >> STAMP_BITS
+    (bits >> HOLDER_STAMP_SHIFT, bits & HolderId::MAX)
 }
 
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]

@@ -99,7 +99,7 @@ fn inv_13_different_words_have_different_bits() {
 
 #[test]
 fn inv_13_tokens_holders_and_identities_round_trip() {
-    for stamp in [0, 1, STAMP_MAX, (1 << STAMP_BITS) - 1] {
+    for stamp in [0, 1, STAMP_MAX, (1 << TAG_BITS) - 1] {
         for incarnation in [1, 2, INCARNATION_MAX - 1, INCARNATION_MAX] {
             assert_eq!(token_parts(token_bits(incarnation, stamp)), (incarnation, stamp));
             assert_ne!(token_bits(incarnation, stamp), 0);
