@@ -280,9 +280,11 @@ impl<K: Key> Plan<K> {
         configure: impl FnOnce(Acquire<K>) -> Acquire<K>,
     ) -> Asked<K> {
         match acquire::start_inline::<K, false>(holder.clone(), key.clone()) {
-            Ok(held) => Done(Ok(Lease::new(held))),
-            Err(start) => Acquire::resume(start, |it| configure(it.bounded(self.max_waiters)))
-                .map_pending(Next::Plain),
+            Started::Held(held) => Done(Ok(Lease::new(held))),
+            Started::Unfinished(start) => {
+                Acquire::resume(start, |it| configure(it.bounded(self.max_waiters)))
+                    .map_pending(Next::Plain)
+            }
         }
     }
 }

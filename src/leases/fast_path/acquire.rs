@@ -1,4 +1,7 @@
-//! The request for a plain lease, up to its grant if the key is free. [`start_on`] is the whole uncontended acquire.
+//! The request for a plain lease, up to its grant if the key is free.
+//!
+//! [`start`] picks the index's active level, and [`try_grant`] is the whole uncontended acquire. The rest of the file serves
+//! the requests that it leaves [`Unfinished`].
 //!
 //! ```text
 //! start --+--> held
@@ -32,12 +35,16 @@ use crate::table::engine::first_try::FirstTry;
 /// The tick at which the clock of a keyed lock's leases is stopped.
 pub(crate) const STOPPED_AT: u64 = 1;
 
-/// A held lease that nothing watches, or else how far the request has got.
-pub(crate) type Started<K> = Result<Tenure<K>, Start<K>>;
+/// How far a request has got without waiting.
+pub(crate) enum Started<K: Key> {
+    /// It holds a lease that nothing watches.
+    Held(Tenure<K>),
+    Unfinished(Unfinished<K>),
+}
 
-/// A request that the fast path has not completed. One that is not plain is always [`Tried`](Self::Tried).
-pub(crate) enum Start<K: Key> {
-    /// It holds an indexed lease, and has yet to be [admitted](Tenure::admit_indexed).
+/// A request that its caller must continue. One that is not plain is always [`Tried`](Self::Tried).
+pub(crate) enum Unfinished<K: Key> {
+    /// It holds an indexed lease, which the caller must [admit](Tenure::admit_indexed): report it, or take it back.
     Unadmitted(Tenure<K>),
     /// It has got no cell. Its key may be held in the index.
     Blocked(Blocked<K>),
@@ -45,10 +52,14 @@ pub(crate) enum Start<K: Key> {
     Tried(Tenure<K>, FirstTry),
 }
 
-impl<K: Key> From<(Tenure<K>, FirstTry)> for Start<K> {
+impl<K: Key> Started<K> {
+    /// Converts the result of a backend's [first attempt](Tenure::attempt).
     #[inline(always)]
-    fn from((tenure, tried): (Tenure<K>, FirstTry)) -> Self {
-        Self::Tried(tenure, tried)
+    pub(crate) fn after(attempt: Result<Tenure<K>, (Tenure<K>, FirstTry)>) -> Self {
+        match attempt {
+            Ok(held) => Self::Held(held),
+            Err((tenure, tried)) => Self::Unfinished(Unfinished::Tried(tenure, tried)),
+        }
     }
 }
 
@@ -69,37 +80,37 @@ pub(crate) fn start_inline<K: Key, const IS_LOCK: bool>(
     holder: Arc<HolderState<K>>,
     key: K,
 ) -> Started<K> {
-    let Some(index) = &holder.leases.index else { return start_without_index(holder, key) };
+    let Some(index) = &holder.leases.index else { return send_to_backend(holder, key) };
     match NonZeroUsize::new(index.active()) {
         // SAFETY: every index has the first level.
-        None => unsafe { start_on::<K, IS_LOCK>(holder, key, 0) },
+        None => unsafe { try_grant::<K, IS_LOCK>(holder, key, 0) },
         // SAFETY: the index has published this level.
-        Some(level) => unsafe { start_grown::<K, IS_LOCK>(holder, key, level) },
+        Some(level) => unsafe { try_grant_grown::<K, IS_LOCK>(holder, key, level) },
     }
 }
 
-/// A second copy of the steps, so that neither has the branches of the other.
+/// Holds a second copy of [`try_grant`], for the levels above the first, so that neither has the branches of the other.
 ///
 /// # Safety
 ///
-/// As for [`start_on`].
+/// As for [`try_grant`].
 #[inline(never)]
-unsafe fn start_grown<K: Key, const IS_LOCK: bool>(
+unsafe fn try_grant_grown<K: Key, const IS_LOCK: bool>(
     holder: Arc<HolderState<K>>,
     key: K,
     level: NonZeroUsize,
 ) -> Started<K> {
     // SAFETY: by the contract.
-    unsafe { start_on::<K, IS_LOCK>(holder, key, level.get()) }
+    unsafe { try_grant::<K, IS_LOCK>(holder, key, level.get()) }
 }
 
-/// Takes the steps of [`start`] on a level of the index.
+/// Grants the key on a level of the index, if it is free.
 ///
 /// # Safety
 ///
 /// The holder's leases have an index, and that has the level.
 #[cfg_attr(not(debug_assertions), inline(always))]
-unsafe fn start_on<K: Key, const IS_LOCK: bool>(
+unsafe fn try_grant<K: Key, const IS_LOCK: bool>(
     mut holder: Arc<HolderState<K>>,
     key: K,
     level: usize,
@@ -123,7 +134,7 @@ unsafe fn start_on<K: Key, const IS_LOCK: bool>(
         // The first request starts the sweeper. If that was not the obstacle, the table grants or reports the error.
         now = holder.now_after_start();
         if !holder.may_grant_at(now) {
-            return start_in_table(ClaimedSlot { slot: holder.claim_slot(), holder }, key, hash);
+            return send_to_table(ClaimedSlot { slot: holder.claim_slot(), holder }, key, hash);
         }
     }
     let deadline = now + term;
@@ -133,7 +144,7 @@ unsafe fn start_on<K: Key, const IS_LOCK: bool>(
 
     // 2 and 3. Point a cell to the slot, and check that no other request may have the key.
     let Some((cell, token)) = index.enter(spot, slot.address(), Access::Exclusive) else {
-        return start_blocked(slot, holder, key, hash, deadline);
+        return continue_without_cell(slot, holder, key, hash, deadline);
     };
     let lease = IndexedLease::new(token, cell, Until::at(deadline), Beginning::Held);
     let lease = LeaseCell::with(Grant::Apart(Apart::Indexed(lease)));
@@ -152,11 +163,11 @@ unsafe fn start_on<K: Key, const IS_LOCK: bool>(
         Err(TenureData { holder, key, .. }) => {
             // SAFETY: the lease was never published, so no other thread clears its cell.
             unsafe { cell.clear() };
-            return start_blocked(slot, holder, key, hash, deadline);
+            return continue_without_cell(slot, holder, key, hash, deadline);
         }
     };
     if IS_LOCK {
-        return Ok(tenure);
+        return Started::Held(tenure);
     }
     counters.add(Counter::Grant, 1);
 
@@ -165,19 +176,20 @@ unsafe fn start_on<K: Key, const IS_LOCK: bool>(
 
     // A thread that ended the holder or closed the leases before step 4 could not find this lease, so check for that now.
     if owner.is_ended() || leases.flags.is_watched_or_closed() {
-        return Err(Start::Unadmitted(tenure));
+        return Started::Unfinished(Unfinished::Unadmitted(tenure));
     }
-    Ok(tenure)
+    Started::Held(tenure)
 }
 
+/// Publishes a request whose leases have no index, and tries their backend.
 #[inline(never)]
-fn start_without_index<K: Key>(holder: Arc<HolderState<K>>, key: K) -> Started<K> {
-    Ok(Tenure::start(holder, key, Role::Plain)?)
+fn send_to_backend<K: Key>(holder: Arc<HolderState<K>>, key: K) -> Started<K> {
+    Started::after(Tenure::start(holder, key, Role::Plain))
 }
 
 /// Continues a request that has got no cell. `slot` is of the holder's roster: a [`ClaimedSlot`] would not stay in registers.
 #[inline(always)]
-fn start_blocked<K: Key>(
+fn continue_without_cell<K: Key>(
     slot: VacantSlot<TenureData<K>>,
     holder: Arc<HolderState<K>>,
     key: K,
@@ -191,14 +203,15 @@ fn start_blocked<K: Key>(
     let now = deadline - holder.terms.granted_ticks;
     if !cell::fits(slot.address()) {
         // No cell can point to this slot, so trying again would not help.
-        return start_in_table(ClaimedSlot { slot, holder }, key, hash);
+        return send_to_table(ClaimedSlot { slot, holder }, key, hash);
     }
-    Err(Start::Blocked(Blocked { claim: ClaimedSlot { slot, holder }, key, hash, now }))
+    let claim = ClaimedSlot { slot, holder };
+    Started::Unfinished(Unfinished::Blocked(Blocked { claim, key, hash, now }))
 }
 
-/// Continues a request that is going to use the table, unless its key is in the index.
+/// Publishes a request for the table, and tries that unless the key may be in the index.
 #[inline(never)]
-fn start_in_table<K: Key>(claim: ClaimedSlot<K>, key: K, hash: KeyHash) -> Started<K> {
+fn send_to_table<K: Key>(claim: ClaimedSlot<K>, key: K, hash: KeyHash) -> Started<K> {
     // Raise the count, and only then read the cells. A request for a cell does the reverse, so at least one sees the other.
     let leases = &claim.holder.leases;
     let asked = State::PLAIN_REQUEST.with_count(leases.count(hash));
@@ -207,18 +220,18 @@ fn start_in_table<K: Key>(claim: ClaimedSlot<K>, key: K, hash: KeyHash) -> Start
     let tenure = claim.publish(key, LeaseCell::new(), asked);
     if has_match {
         // The backend compares the keys, in `contention::contend`.
-        return Err(Start::Tried(tenure, FirstTry::Skipped));
+        return Started::Unfinished(Unfinished::Tried(tenure, FirstTry::Skipped));
     }
-    Ok(Tenure::attempt(tenure, asked)?)
+    Started::after(Tenure::attempt(tenure, asked))
 }
 
 /// Repeats the first attempt of a request that its backend has [rejected](FirstTry::Rejected).
 pub(crate) fn retry_in_table<K: Key>(tenure: Tenure<K>) -> Started<K> {
     let state = tenure.state();
     if state.is_untouched_request() {
-        Ok(Tenure::attempt(tenure, state)?)
+        Started::after(Tenure::attempt(tenure, state))
     } else {
-        Err(Start::Tried(tenure, FirstTry::Skipped))
+        Started::Unfinished(Unfinished::Tried(tenure, FirstTry::Skipped))
     }
 }
 
@@ -298,8 +311,8 @@ impl<K: Key> Blocked<K> {
         if self.has_match() {
             // Not counted yet, so that it keeps nobody out of the index if it is served there.
             let tenure = self.claim.publish(self.key, LeaseCell::new(), State::PLAIN_REQUEST);
-            return Err(Start::Tried(tenure, FirstTry::Skipped));
+            return Started::Unfinished(Unfinished::Tried(tenure, FirstTry::Skipped));
         }
-        start_in_table(self.claim, self.key, self.hash)
+        send_to_table(self.claim, self.key, self.hash)
     }
 }

@@ -23,7 +23,7 @@ use crate::leases::api::lease::Lease;
 use crate::leases::api::progress::Progress;
 use crate::leases::common::error::AcquireError;
 use crate::leases::common::role::Role;
-use crate::leases::fast_path::acquire::{Start, Started};
+use crate::leases::fast_path::acquire::{Started, Unfinished};
 use crate::leases::fast_path::rw_lock;
 use crate::leases::state::seam::Options;
 use crate::leases::state::{HolderState, Tenure};
@@ -171,7 +171,7 @@ fn ask_exclusive<K: Key>(
 /// Tries one key of `exclusive_all` once.
 fn start_exclusive<K: Key>(holder: &HolderState<K>, key: K) -> Result<Started<K>, AcquireError> {
     let holder = permit_holder(holder)?.lane();
-    Ok(Tenure::start(holder, key, Role::Exclusive).map_err(Start::from))
+    Ok(Started::after(Tenure::start(holder, key, Role::Exclusive)))
 }
 
 #[inline(always)]
@@ -307,7 +307,8 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
     #[inline(never)]
     fn wait_after(tenure: Tenure<K>, tried: FirstTry, limits: Limits) -> Granted<K> {
         if tenure.holder.leases.remote().is_none() {
-            let granted = Acquire::wait_after(Start::Tried(tenure, tried), |it| limits.apply(it));
+            let granted =
+                Acquire::wait_after(Unfinished::Tried(tenure, tried), |it| limits.apply(it));
             return granted.map(Lease::with_token);
         }
         match Self::send(tenure, tried, &limits, None) {

@@ -11,7 +11,7 @@ use crate::leases::api::attempts::{Plan, Setback};
 use crate::leases::api::lease::Lease;
 use crate::leases::api::progress::Progress;
 use crate::leases::common::error::AcquireError;
-use crate::leases::fast_path::acquire::{self, Start};
+use crate::leases::fast_path::acquire::{self, Started, Unfinished};
 use crate::leases::state::HolderState;
 use crate::sync::convoy::{Backoff, Spin, block_for_lease};
 use crate::sync::std_arc::Arc;
@@ -52,8 +52,8 @@ impl<K: Key> Plan<K> {
             },
         };
         match started {
-            Ok(held) => Progress::Done(Ok(Lease::new(held))),
-            Err(start) => self.wait_outside(holder, start, until),
+            Started::Held(held) => Progress::Done(Ok(Lease::new(held))),
+            Started::Unfinished(start) => self.wait_outside(holder, start, until),
         }
     }
 
@@ -62,7 +62,7 @@ impl<K: Key> Plan<K> {
     fn wait_outside(
         &self,
         holder: &HolderState<K>,
-        start: Start<K>,
+        start: Unfinished<K>,
         until: Option<Instant>,
     ) -> Tried<K> {
         if !self.may_wait_outside(holder) {
