@@ -46,7 +46,7 @@ pub(crate) unsafe trait LazilyResident {
 
 // ---- giving memory back -----------------------------------------------------------------------------
 
-impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident>> Roster<T> {
+impl<T: Pooled<Notes: LazilyResident>> Roster<T> {
     /// Puts the free slots in the reserves, and purges their memory. The turn is that of this roster's leases.
     pub(in crate::leases::state) fn shrink(&self, _turn: &Sole<'_>) {
         let len = self.len();
@@ -73,7 +73,7 @@ impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident>> Roster<T> {
         }
 
         self.for_each_segment(|segment| {
-            // 2. Add the loose slots whose hint was overwritten. Each would keep an OS page.
+            // 2. Add the lost slots. Each would keep an OS page.
             self.put_lost_in_reserve(segment, segments);
 
             // 3. Add the slots that were never handed out.
@@ -153,7 +153,7 @@ impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident>> Roster<T> {
     }
 }
 
-impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident>> Segment<T> {
+impl<T: Pooled<Notes: LazilyResident>> Segment<T> {
     /// Gives back the memory of the slots in the reserve.
     ///
     /// # Safety
@@ -266,7 +266,7 @@ impl<T> RosterSlot<T> {
 
 // ---- measuring --------------------------------------------------------------------------------------
 
-impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident>> Roster<T> {
+impl<T: Pooled<Notes: LazilyResident>> Roster<T> {
     /// Returns about how much memory the segments keep resident.
     pub(in crate::leases::state) fn segment_bytes(&self) -> usize {
         let len = self.len();

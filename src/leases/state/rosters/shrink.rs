@@ -7,7 +7,7 @@ use crate::sync::atomic::{Ordering, fence};
 use crate::threads::sole::Sole;
 use crate::threads::wait_budget::WaitBudget;
 
-impl<T: Pooled<Notes: LazilyResident, Plan: LazilyResident> + Send + Sync + 'static> Rosters<T> {
+impl<T: Pooled<Notes: LazilyResident> + Send + Sync + 'static> Rosters<T> {
     /// Gives back the memory of the free slots, and frees the rosters that a burst of holders has left in the caches.
     pub(in crate::leases::state) fn shrink(&self, turn: &Sole<'_>) {
         self.for_each(&mut |roster| roster.shrink(turn));

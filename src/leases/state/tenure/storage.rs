@@ -129,10 +129,9 @@ impl Extras {
     }
 }
 
-// SAFETY: `Tenure::insert` uses the roster of `holder`. Zeroed notes are two zeros and two null pointers, and a plan is atomics.
+// SAFETY: `Tenure::insert` uses the roster of `holder`. Zeroed notes are two zeros and two null pointers.
 unsafe impl<K: Key> Pooled for TenureData<K> {
     type Notes = Notes;
-    type Plan = RenewalPlan;
 
     #[cfg_attr(not(debug_assertions), inline(always))]
     unsafe fn drop_value(value: *const Self, index: usize, free: impl FnOnce(&Roster<Self>)) {
