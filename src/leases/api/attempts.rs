@@ -281,7 +281,7 @@ impl<K: Key> Plan<K> {
     ) -> Asked<K> {
         match acquire::start_inline::<K, false>(holder.clone(), key.clone()) {
             Started::Held(held) => Done(Ok(Lease::new(held))),
-            Started::Unfinished(start) => {
+            Started::Pending(start) => {
                 Acquire::resume(start, |it| configure(it.bounded(self.max_waiters)))
                     .map_pending(Next::Plain)
             }

@@ -1,7 +1,5 @@
-//! The request for a plain lease, up to its grant if the key is free.
-//!
-//! [`start`] picks the index's active level, and [`try_grant`] is the whole uncontended acquire. The rest of the file serves
-//! the requests that it leaves [`Unfinished`].
+//! The request for a plain lease, up to its grant if the key is free. [`start`] picks the index's active level, and
+//! [`try_grant`] is the whole uncontended acquire. The rest serves the requests that it leaves [`Unfinished`].
 //!
 //! ```text
 //! start --+--> held
@@ -39,7 +37,7 @@ pub(crate) const STOPPED_AT: u64 = 1;
 pub(crate) enum Started<K: Key> {
     /// It holds a lease that nothing watches.
     Held(Tenure<K>),
-    Unfinished(Unfinished<K>),
+    Pending(Unfinished<K>),
 }
 
 /// A request that its caller must continue. One that is not plain is always [`Tried`](Self::Tried).
@@ -58,7 +56,7 @@ impl<K: Key> Started<K> {
     pub(crate) fn after(attempt: Result<Tenure<K>, (Tenure<K>, FirstTry)>) -> Self {
         match attempt {
             Ok(held) => Self::Held(held),
-            Err((tenure, tried)) => Self::Unfinished(Unfinished::Tried(tenure, tried)),
+            Err((tenure, tried)) => Self::Pending(Unfinished::Tried(tenure, tried)),
         }
     }
 }
@@ -176,7 +174,7 @@ unsafe fn try_grant<K: Key, const IS_LOCK: bool>(
 
     // A thread that ended the holder or closed the leases before step 4 could not find this lease, so check for that now.
     if owner.is_ended() || leases.flags.is_watched_or_closed() {
-        return Started::Unfinished(Unfinished::Unadmitted(tenure));
+        return Started::Pending(Unfinished::Unadmitted(tenure));
     }
     Started::Held(tenure)
 }
@@ -206,7 +204,7 @@ fn continue_without_cell<K: Key>(
         return send_to_table(ClaimedSlot { slot, holder }, key, hash);
     }
     let claim = ClaimedSlot { slot, holder };
-    Started::Unfinished(Unfinished::Blocked(Blocked { claim, key, hash, now }))
+    Started::Pending(Unfinished::Blocked(Blocked { claim, key, hash, now }))
 }
 
 /// Publishes a request for the table, and tries that unless the key may be in the index.
@@ -220,7 +218,7 @@ fn send_to_table<K: Key>(claim: ClaimedSlot<K>, key: K, hash: KeyHash) -> Starte
     let tenure = claim.publish(key, LeaseCell::new(), asked);
     if has_match {
         // The backend compares the keys, in `contention::contend`.
-        return Started::Unfinished(Unfinished::Tried(tenure, FirstTry::Skipped));
+        return Started::Pending(Unfinished::Tried(tenure, FirstTry::Skipped));
     }
     Started::after(Tenure::attempt(tenure, asked))
 }
@@ -231,7 +229,7 @@ pub(crate) fn retry_in_table<K: Key>(tenure: Tenure<K>) -> Started<K> {
     if state.is_untouched_request() {
         Started::after(Tenure::attempt(tenure, state))
     } else {
-        Started::Unfinished(Unfinished::Tried(tenure, FirstTry::Skipped))
+        Started::Pending(Unfinished::Tried(tenure, FirstTry::Skipped))
     }
 }
 
@@ -311,7 +309,7 @@ impl<K: Key> Blocked<K> {
         if self.has_match() {
             // Not counted yet, so that it keeps nobody out of the index if it is served there.
             let tenure = self.claim.publish(self.key, LeaseCell::new(), State::PLAIN_REQUEST);
-            return Started::Unfinished(Unfinished::Tried(tenure, FirstTry::Skipped));
+            return Started::Pending(Unfinished::Tried(tenure, FirstTry::Skipped));
         }
         send_to_table(self.claim, self.key, self.hash)
     }

@@ -53,7 +53,7 @@ impl<K: Key> Plan<K> {
         };
         match started {
             Started::Held(held) => Progress::Done(Ok(Lease::new(held))),
-            Started::Unfinished(start) => self.wait_outside(holder, start, until),
+            Started::Pending(start) => self.wait_outside(holder, start, until),
         }
     }
 
