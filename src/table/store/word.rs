@@ -11,17 +11,14 @@
 //!   was last known to be in use, and its two lowest bits say how the last lease ended.
 //! - *stamp*: numbers the grants of the slot. The claim and each grant raise it by one.
 //! - *waited*: only a thread that has the lock of the shard's queues may end the lease or grant the resource to another
-//!   holder. The bit is set if requests wait for the resource, or did until lately. The first subscription sets it on
-//!   every lease, so that its release takes the slow path, which reports it.
+//!   holder. A waiter sets the bit, and leaves it set if it gives up. The first subscription sets it on every lease, so
+//!   that its release takes the slow path, which reports it.
 //! - *frozen*: the page is being replaced. The word does not change any more, and the lease goes on in a copy.
 //!
 //! A [`Word`] is a snapshot, and no function here stores anything. A function that is named after a state or an event
 //! (`claimed`, `granted`, `vacated`) returns the word after that transition. [`acquire`](Word::acquire) and
 //! [`renew`](Word::renew) choose the transition: their result says what the caller must do next. The caller makes
 //! the CAS in `Slot::transition`. If that fails, it decides again from the word that it found.
-//!
-//! A peek skips `acquire`. It only grants words that are neither frozen nor waited, which leaves
-//! [`granted_if_stamp_left`](Word::granted_if_stamp_left).
 
 pub(crate) mod session;
 
@@ -29,9 +26,7 @@ use core::fmt;
 
 use crate::id::HolderId;
 
-/// The number of bits of a tick within a word.
 pub(crate) const TICK_BITS: u32 = 42;
-/// The largest tick of a word.
 pub(crate) const TICK_MAX: u64 = (1 << TICK_BITS) - 1;
 /// The last stamp. A vacant slot that has it is *dead*: it is not granted again until its page begins another life.
 /// Tiny in models and in the stress build, so that their slots run out of stamps all the time.
@@ -58,7 +53,6 @@ const STAMP_SHIFT: u32 = 5;
 const TICK_SHIFT: u32 = u64::BITS - TICK_BITS;
 /// It leaves out the unused bits, so the compiler knows that a stamp below the last has a successor within the mask.
 const STAMP_MASK: u64 = (1 << 12) - 1;
-const STAMP_ONE: u64 = 1 << STAMP_SHIFT;
 const CAUSE_MASK: u64 = 0b11;
 
 const _: () = assert!(STAMP_MASK << STAMP_SHIFT < 1 << TICK_SHIFT);
@@ -182,8 +176,7 @@ impl Word {
         self.0 >> STAMP_SHIFT & STAMP_MASK
     }
 
-    /// Returns whether the waited bit is set. Requests may wait for the resource, but need not: a waiter that gives up
-    /// leaves the bit set, and a subscription sets it without any.
+    /// Returns whether the waited bit is set. That does not prove that a request waits.
     #[inline]
     pub(crate) const fn is_waited(self) -> bool {
         self.0 & WAITED != 0
@@ -333,7 +326,7 @@ impl Word {
     }
 
     /// Grants a plainly vacant slot, or takes over a plain lease, until `deadline` (`→ Held`). Returns `None` if the word
-    /// has the last stamp. Most grants go this way.
+    /// has the last stamp. A peek grants no other words, so it calls this instead of [`acquire`](Self::acquire).
     #[inline(always)]
     pub(crate) fn granted_if_stamp_left(self, deadline: u64) -> Option<Self> {
         debug_assert!(self.is_plainly_vacant() || self.is_plainly_leased());
@@ -345,7 +338,7 @@ impl Word {
     #[inline(always)]
     pub(crate) fn granted(self, deadline: u64) -> Self {
         debug_assert!(deadline <= TICK_MAX && self.stamp() < STAMP_MAX);
-        let stamp = (self.0 & STAMP_MASK << STAMP_SHIFT) + STAMP_ONE;
+        let stamp = (self.0 & STAMP_MASK << STAMP_SHIFT) + (1 << STAMP_SHIFT);
         // The fields do not overlap. A sum takes fewer instructions than a bitwise or.
         Self((deadline << TICK_SHIFT) + stamp + State::Held as u64)
     }
