@@ -125,8 +125,8 @@ pub trait BackendClaim: Send + 'static {
         Reply::new(async { buried.await.and(Err(UNSUPPORTED.into())) })
     }
 
-    /// Delivers the job again after a delay that its handler has chosen, without counting an attempt. If the delay is zero,
-    /// or the user has limited the job's attempts, this is an [`Outcome::Retry`]. So is the default.
+    /// Delivers the job again after a delay that its handler has chosen, without counting an attempt. The delay is
+    /// never zero. If the user has limited the job's attempts, this is an [`Outcome::Retry`]. So is the default.
     ///
     /// # Errors
     ///

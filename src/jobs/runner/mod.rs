@@ -32,7 +32,7 @@
 //! | returns `Ok` | is finished | |
 //! | returns `Ok` after [`Job::repeat_in`] | runs again after that delay | |
 //! | returns `Err`, or panics | is retried after a [backoff](Runner::backoff) | yes |
-//! | returns a [`RetryIn`] error | runs again after its delay | only if that is zero, or `max_attempts` is set |
+//! | returns a [`RetryIn`] error with a delay above zero | runs again after that delay | only if `max_attempts` is set |
 //! | hangs: neither returns nor [renews](Job::renew) within the term | is retried after a backoff | yes |
 //! | returns a [`Permanent`] error | is buried (dead-lettered) | yes |
 //! | [gives the job back](Job::give_back) | goes back to the queue | no |

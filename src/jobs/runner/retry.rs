@@ -77,7 +77,7 @@ impl Error for Permanent {
 /// Like a [`Permanent`], it counts only if the handler returns it, alone or inside an error that displays it. It has no
 /// effect once it is converted to a `String`.
 ///
-/// It [postpones](crate::claims::Claim::postpone) the job, which uses no attempt unless the delay is zero or `max_attempts` is
+/// It [postpones](crate::claims::Claim::postpone) the job, which uses no attempt unless `max_attempts` is
 /// set. A permanent error, [`give_back`](super::Job::give_back), a revocation and a pending rerun each override the delay.
 ///
 /// # Example
@@ -105,13 +105,11 @@ pub struct RetryIn {
 impl RetryIn {
     /// Wraps an error or a message, and keeps its text and its source.
     ///
-    /// Any delay is valid. With zero, the job goes behind the ready ones. With [`Duration::MAX`], it stays delayed until
-    /// you remove or rerun it. The rest of its ordering group waits for it, and so do
-    /// [`until_empty`](super::Runner::until_empty) and the workers of a closed in-process queue. So cap a delay that comes
-    /// from a server that you do not trust.
+    /// Any delay is valid. With zero, this is a plain error: it uses an attempt, and the job waits for the backoff.
     ///
-    /// On PostgreSQL, also give the delay a minimum. Attempts do not count while the database cannot write, so a job with
-    /// no delay then runs in a tight loop.
+    /// With [`Duration::MAX`], the job stays delayed until you remove or rerun it. The rest of its ordering group waits for
+    /// it, and so do [`until_empty`](super::Runner::until_empty) and the workers of a closed in-process queue. So cap a delay
+    /// that comes from a server that you do not trust.
     #[must_use = "return the error from the handler"]
     pub fn new(delay: Duration, error: impl Into<BoxError>) -> Self {
         Self { delay, error: error.into() }

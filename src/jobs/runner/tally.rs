@@ -49,7 +49,10 @@ pub(super) fn decide<T, K>(
     let fail = |error: String, retry| {
         let tally = Tally::Failed(error.clone());
         let ending = match retry {
-            Retry::AfterBackoff => Ending::With(Outcome::Retry { delay: backoff, error }),
+            // A server that answers `Retry-After: 0` would use up all attempts within milliseconds.
+            Retry::AfterBackoff | Retry::After(Duration::ZERO) => {
+                Ending::With(Outcome::Retry { delay: backoff, error })
+            }
             Retry::After(delay) => Ending::Postponing(delay, error),
             Retry::Never => Ending::With(Outcome::Bury { error }),
         };

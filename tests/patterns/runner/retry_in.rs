@@ -16,6 +16,8 @@ use crate::support::hazards::eventually;
 use crate::support::keys::planned_panic;
 use crate::support::{LIMIT, TERM, TICK};
 
+/// The shortest delay of the default backoff.
+const SHORTEST_BACKOFF: Duration = Duration::from_secs(1);
 /// The longest first delay of the default backoff.
 const FIRST_BACKOFF: Duration = Duration::from_millis(1_500);
 /// Beyond the limit of the default backoff.
@@ -124,12 +126,15 @@ fn extreme_delays_lose_no_job() {
         1 => retry_in(Duration::ZERO),
         _ => retry_in(Duration::MAX),
     });
-    assert_eq!(service.after(Duration::ZERO), [0, 20, 1]);
-    assert_eq!(service.after(1_000 * DAY), [0, 20, 1]);
+    // Zero uses an attempt, and waits for the backoff.
+    assert_eq!(service.after(Duration::ZERO), [0, 2, 0]);
+    assert_eq!(service.after(SHORTEST_BACKOFF - TICK), [0, 2, 0]);
+    assert_eq!(service.after(FIRST_BACKOFF - SHORTEST_BACKOFF + TICK), [0, 3, 0]);
+    assert_eq!(service.during(1_000 * DAY), [0, 20, 1]);
     assert_eq!(service.queue.jobs.stats().delayed, 1);
 
     service.queue.jobs.push_with(2, 1, PushOptions::new().rerun()).unwrap();
-    assert_eq!(service.after(Duration::ZERO), [0, 39, 2]);
+    assert_eq!(service.during(DAY), [0, 39, 2]);
 }
 
 #[test]
