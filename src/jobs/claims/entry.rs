@@ -42,9 +42,9 @@ pub(super) struct Entry<K: Key, T> {
     pub(super) failures: Option<Arc<Failures>>,
     /// Claims that were dropped since the last failed attempt.
     pub(super) drops: u8,
-    /// It was repeated, and that run has neither failed nor been postponed.
-    pub(super) is_repeat: bool,
-    /// It was removed while it was claimed, and not pushed since. So it is not repeated.
+    /// A worker has asked for a repeat of this item. A rerun is another item.
+    pub(super) is_periodic: bool,
+    /// It was removed while it was claimed, and not pushed since. That only matters if it is periodic.
     pub(super) is_removed: bool,
     /// For the lease of the first claim, if that is granted here: a key cannot be cloned under the lock.
     pub(super) lease_key: Option<K>,
@@ -63,7 +63,7 @@ impl<K: Key, T> Entry<K, T> {
             item,
             failures: None,
             drops: 0,
-            is_repeat: false,
+            is_periodic: false,
             is_removed: false,
             lease_key,
             stage: Stage::Ready,
@@ -104,7 +104,6 @@ impl<K: Key, T> Entry<K, T> {
     pub(super) fn set_failures(&mut self, count: u32, last_error: Option<Arc<str>>) {
         self.failures = Some(Arc::new(Failures { count, last_error }));
         self.drops = 0;
-        self.is_repeat = false;
     }
 
     /// Returns the tick at which the delay of an unclaimed item ends, or has ended.
@@ -134,7 +133,7 @@ pub(super) enum Stage<K: Key> {
     Blocked,
     Claimed(Claimed<K>),
     Buried,
-    /// It is the repeat of an item in a closed queue, so no worker gets it.
+    /// It is periodic and its queue is closed, so no worker gets it.
     NextRun,
 }
 

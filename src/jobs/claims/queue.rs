@@ -326,8 +326,10 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// Removes an item that is ready, delayed or buried, and returns it. Returns `None` if there is none, or if it is
     /// claimed.
     ///
-    /// A claimed item keeps its retries and its pending [rerun](super::PushOptions::rerun), but neither is repeated. A later
-    /// push of the key undoes that, even one that fails with [`Exists`](PushError::Exists).
+    /// A claimed item that is [periodic](crate::docs::claims#periodic-jobs) is then not retried, postponed or repeated, but can
+    /// still be buried. Any other keeps its retries. A pending [rerun](super::PushOptions::rerun) still runs, under the same rule.
+    ///
+    /// A later push of the key undoes the removal, even one that fails with [`Exists`](PushError::Exists).
     ///
     /// # Example
     ///
@@ -375,8 +377,10 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
 
     /// Closes the queue to new items. Workers continue until every item is finished or buried, and then their requests
     /// fail with [`NextError::Closed`](super::NextError::Closed). They wait for delayed items, and for retries as a
-    /// [batch](crate::docs::claims#failures-and-retries) does. The next run of a periodic item does not start, but
-    /// [`drain`](Self::drain) returns it.
+    /// [batch](crate::docs::claims#failures-and-retries) does.
+    ///
+    /// They do not wait for a periodic item. It is set aside instead of its next run, whether that is a repeat, a retry or
+    /// postponed, and [`drain`](Self::drain) returns it.
     ///
     /// To finish a backlog in a way that also works on PostgreSQL, use [`until_empty`](super::Next::until_empty).
     pub fn close(&self) {

@@ -86,7 +86,7 @@ pub(super) struct State<K: Key, T> {
     buried: BTreeMap<u64, usize>,
     /// By entry: the item that replaces a claimed one when the claim ends, and when it is ready.
     reruns: BTreeMap<usize, (Arc<Item<K, T>>, u64)>,
-    /// By place: the repeats that a closed queue keeps for a drain.
+    /// By place: the periodic items that a closed queue keeps for a drain.
     next_runs: BTreeMap<u64, usize>,
     /// By the number of a claim: the delay after which its item repeats if the attempt fails.
     repeats_if_failed: IdMap<Duration>,

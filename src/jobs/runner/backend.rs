@@ -66,11 +66,13 @@ pub trait BackendClaim: Send + 'static {
     /// Sets how long the job waits for its next attempt if the lease is lost.
     fn delay_if_lost(&mut self, delay: Duration);
 
-    /// Says what a failure of this attempt means for a periodic job. The runner calls this whenever the handler asks for a
-    /// repeat, and the last call counts. The default does nothing.
+    /// Marks the job as periodic, and says what a failure of this attempt means. The runner calls this whenever the handler
+    /// asks for a repeat, and the last call counts. The default does nothing.
     ///
     /// With a `delay`, an [`Outcome::Retry`] or a lost lease gives this run up: the job [repeats](Self::repeat_with) after
     /// `delay` instead, but counts as failed. With `None`, or if the user has limited its attempts, it is retried as usual.
+    ///
+    /// The job stays periodic until a rerun replaces it. If it is removed during a run, it must not be retried, postponed or repeated.
     fn repeat_if_failed(&mut self, delay: Option<Duration>) {
         let _ = delay;
     }

@@ -38,8 +38,8 @@ impl Stage {
 pub(crate) struct Item {
     pub(crate) value: u64,
     drops: u32,
-    /// It was repeated, and that run has not failed since.
-    is_repeat: bool,
+    /// It was repeated at least once.
+    is_periodic: bool,
     /// It was removed during a claim.
     pub(crate) is_removed: bool,
     pub(crate) priority: u8,
@@ -109,7 +109,7 @@ impl Model {
         let mut item = Item {
             value,
             drops: 0,
-            is_repeat: false,
+            is_periodic: false,
             is_removed: false,
             priority,
             term,
@@ -164,7 +164,9 @@ impl Model {
         if std::mem::replace(&mut self.is_closed, true) {
             return;
         }
-        let waits = |item: &Item| item.is_repeat && !matches!(item.stage, Stage::Claimed(_));
+        let waits = |item: &Item| {
+            item.is_periodic && !matches!(item.stage, Stage::Claimed(_) | Stage::Buried)
+        };
         let repeats = self.items.iter().filter(|(_, item)| waits(item));
         for key in Vec::from_iter(repeats.map(|(key, _)| *key)) {
             self.next_runs.push((key, self.items.remove(&key).unwrap()));
@@ -296,7 +298,7 @@ impl Model {
         let stage = self.after(delay);
         let item = self.items.get_mut(&key).unwrap();
         (item.stage, item.attempts, item.drops, item.last_error) = (stage, 0, 0, None);
-        item.is_repeat = true;
+        item.is_periodic = true;
         if self.is_closed {
             self.next_runs.push((key, self.items.remove(&key).unwrap()));
         }
@@ -310,9 +312,10 @@ impl Model {
         }
         let stage = self.after(delay);
         let item = self.items.get_mut(&self.claims[claim].key).unwrap();
-        (item.stage, item.drops, item.is_repeat) = (stage, 0, false);
+        (item.stage, item.drops) = (stage, 0);
         item.last_error = Some(reason.into());
         self.start_rerun(claim);
+        self.stop_if_periodic(claim);
         self.claims[claim].ended = Some(Cause::Released);
         true
     }
@@ -341,8 +344,22 @@ impl Model {
             again => again.unwrap_or(Stage::Buried),
         };
         item.drops = 0;
-        item.is_repeat = false;
         self.start_rerun(claim);
+        self.stop_if_periodic(claim);
+    }
+
+    /// Keeps a periodic item from its retry after a removal, or in a closed queue.
+    fn stop_if_periodic(&mut self, claim: usize) {
+        let key = self.claims[claim].key;
+        let item = &self.items[&key];
+        if !item.is_periodic || item.stage == Stage::Buried {
+            return;
+        }
+        if item.is_removed {
+            self.items.remove(&key);
+        } else if self.is_closed && !self.is_drained {
+            self.next_runs.push((key, self.items.remove(&key).unwrap()));
+        }
     }
 
     pub(crate) fn drop_claim(&mut self, claim: usize) {

@@ -46,7 +46,7 @@ struct Entry {
     item: u64,
     rerun: Option<u64>,
     is_removed: bool,
-    is_repeat: bool,
+    is_periodic: bool,
 }
 
 /// The jobs that the queue owes a run or a report.
@@ -82,15 +82,17 @@ impl Ledger {
     }
 
     fn repeat(&mut self, key: u64) {
-        let entry = self.entries.get_mut(&key).unwrap();
-        entry.is_repeat = true;
-        if entry.is_removed {
+        self.group(key).rotate_left(1);
+        self.stop_if_told(key);
+    }
+
+    /// Keeps a periodic job from running again after a removal, or in a closed queue.
+    fn stop_if_told(&mut self, key: u64) {
+        if self.entries[&key].is_removed {
             self.remove(key);
         } else if self.is_closed {
             self.unlist(key);
             self.next_runs.push(key);
-        } else {
-            self.group(key).rotate_left(1);
         }
     }
 
@@ -98,15 +100,16 @@ impl Ledger {
         let key = *job.key();
         let entry = self.entries.get_mut(&key).unwrap();
         if let Some(item) = entry.rerun.take() {
-            (entry.item, entry.is_repeat) = (item, false);
+            (entry.item, entry.is_periodic) = (item, false);
             return;
         }
-        entry.is_repeat &= matches!(end, End::Return);
+        entry.is_periodic = period_of(entry.item).is_some();
         let is_last = job.attempt() >= 20;
         match (end, period_of(entry.item)) {
             (End::Succeed, None) => _ = self.remove(key),
             (End::Succeed, Some(_)) => self.repeat(key),
             (End::Fail, Some(period)) if is_last || period < BACKOFF => self.repeat(key),
+            (End::Fail | End::Postpone, Some(_)) => self.stop_if_told(key),
             (End::Fail, None) if is_last => self.bury(key),
             (End::Permanent, _) => self.bury(key),
             (End::Fail | End::Postpone | End::Return, _) => {}
@@ -139,6 +142,10 @@ impl Run {
         let (result, waker) = &mut *self.result.lock().unwrap();
         *result = Some(match end {
             End::Succeed => Ok(()),
+            // A delay of zero is a plain error.
+            End::Fail if self.job.key() % 2 == 0 => {
+                Err(RetryIn::new(Duration::ZERO, "down").into())
+            }
             End::Fail => Err("down".into()),
             End::Postpone => Err(RetryIn::new(BACKOFF, "throttled").into()),
             End::Permanent => Err(Permanent::new("invalid").into()),
@@ -224,8 +231,7 @@ impl Simulation {
         if self.ledger.buried.contains(&key) {
             self.ledger.unlist(key);
             self.ledger.group(key).push_back(key);
-            let entry = self.ledger.entries.get_mut(&key).unwrap();
-            (entry.is_removed, entry.is_repeat) = (false, false);
+            self.ledger.entries.get_mut(&key).unwrap().is_removed = false;
         }
     }
 
@@ -235,7 +241,7 @@ impl Simulation {
             return;
         }
         for key in self.ledger.groups.clone().into_iter().flatten() {
-            if self.ledger.entries[&key].is_repeat && !self.is_running(key) {
+            if self.ledger.entries[&key].is_periodic && !self.is_running(key) {
                 self.ledger.unlist(key);
                 self.ledger.next_runs.push(key);
             }

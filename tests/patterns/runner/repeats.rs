@@ -1,11 +1,12 @@
 //! Periodic jobs.
 
 use std::future::ready;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
-use leasehold::claims::{PushError, PushOptions};
+use leasehold::claims::{PushError, PushOptions, Unfinished};
 use leasehold::runner::{Permanent, RetryIn};
 
 use super::{Job, Service, Work, counts, fail, hang};
@@ -40,6 +41,10 @@ fn drop_handle(service: &mut Service) {
 fn repeat(job: Job) -> Work {
     job.repeat_in(PERIOD);
     Box::pin(ready(Ok(())))
+}
+
+fn throttled(_: Job) -> Work {
+    Box::pin(ready(Err(RetryIn::new(HOUR, "later").into())))
 }
 
 #[test]
@@ -84,6 +89,68 @@ fn closing_a_queue_between_two_runs_leaves_the_next_to_a_drain() {
     assert!(service.has_stopped());
     let saved = service.queue.jobs.drain().wait();
     assert_eq!(Vec::from_iter(saved.iter().map(|it| (it.key, it.delay))), [(1, PERIOD)]);
+}
+
+/// Asserts that the runner stops after one failed run, and returns the job that a drain saves.
+#[track_caller]
+fn saved_after_one_run(mut service: Service) -> Unfinished<u64, u64> {
+    assert_eq!(service.after(Duration::ZERO), [0, 1, 0]);
+    assert!(service.has_stopped());
+    let [saved] = service.queue.jobs.drain().wait().try_into().unwrap();
+    saved
+}
+
+#[test]
+fn closing_a_queue_during_a_run_leaves_its_retry_to_a_drain() {
+    let cases: [(Handler, u32, RangeInclusive<Duration>); 3] = [
+        (throttled, 0, HOUR..=HOUR),
+        (fail, 1, SECOND..=2 * SECOND),
+        (|_| planned_panic(), 1, SECOND..=2 * SECOND),
+    ];
+    for (failure, attempts, delays) in cases {
+        let queue = Queue::with(1);
+        let jobs = queue.jobs.clone();
+        let handler = move |job: Job| {
+            job.repeat_in(PERIOD);
+            jobs.close();
+            failure(job)
+        };
+        let saved = saved_after_one_run(Service::start(queue, |it| it, handler));
+        assert_eq!(saved.attempts, attempts);
+        assert!(delays.contains(&saved.delay), "{:?}", saved.delay);
+    }
+}
+
+#[test]
+fn a_periodic_job_that_hangs_in_a_closed_queue_is_left_to_a_drain() {
+    let (mut service, _) = in_outage(Queue::with(1), PERIOD, hang);
+    service.queue.jobs.close();
+    service.after(2 * TERM);
+    assert_eq!(saved_after_one_run(service).attempts, 1);
+}
+
+#[test]
+fn closing_a_queue_does_not_wait_for_the_retry_of_a_periodic_job() {
+    for (failure, attempts) in [(throttled as Handler, 0), (fail, 1)] {
+        let (service, _) = in_outage(Queue::with(1), PERIOD, failure);
+        service.queue.jobs.close();
+        assert_eq!(saved_after_one_run(service).attempts, attempts);
+    }
+}
+
+#[test]
+fn a_drain_keeps_the_retry_of_a_periodic_job_ahead_of_its_group() {
+    let queue = Queue::new();
+    let worker = queue.worker("ann");
+    let options = PushOptions::new().group("account");
+    queue.jobs.push_with(1, 1, options).unwrap();
+    claim(&worker).repeat_in(Duration::ZERO).unwrap();
+    queue.jobs.push_with(2, 2, options).unwrap();
+
+    let run = claim(&worker);
+    let drained = queue.jobs.drain();
+    run.retry_in(SECOND, "failed").unwrap();
+    assert_eq!(Vec::from_iter(drained.wait().iter().map(|it| it.key)), [1, 2]);
 }
 
 #[test]
@@ -149,7 +216,6 @@ fn a_limit_or_a_permanent_error_buries_a_periodic_job() {
 
 #[test]
 fn a_periodic_job_obeys_a_delay_that_is_longer_than_its_period() {
-    let throttled: Handler = |_| Box::pin(ready(Err(RetryIn::new(HOUR, "later").into())));
     let (mut service, _) = in_outage(Queue::with(1), TICK, throttled);
     assert_eq!(service.after(HOUR - TICK), [0, 1, 0]);
     assert_eq!(service.after(TICK), [0, 2, 0]);
@@ -176,10 +242,13 @@ fn a_job_that_is_removed_during_a_run_repeats_only_if_it_is_pushed_again() {
 
 #[test]
 fn a_removed_job_is_not_repeated_after_a_failure() {
-    let (mut service, _) = in_outage(Queue::with(1), TICK, hang);
-    assert_eq!(service.queue.jobs.remove(1), None);
-    assert_eq!(service.during(10 * TERM), [0, 1, 0]);
-    assert_eq!(service.queue.jobs.stats(), Default::default());
+    // With the first period, a failure gives the run up. With the second, it calls for a retry.
+    for period in [TICK, PERIOD] {
+        let (mut service, _) = in_outage(Queue::with(1), period, hang);
+        assert_eq!(service.queue.jobs.remove(1), None);
+        assert_eq!(service.during(10 * TERM), [0, 1, 0]);
+        assert_eq!(service.queue.jobs.stats(), Default::default());
+    }
 }
 
 #[test]

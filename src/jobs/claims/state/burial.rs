@@ -37,6 +37,10 @@ impl<K: Key, T> State<K, T> {
     /// Schedules the retry of an item that has just failed.
     pub(super) fn retry(&mut self, id: usize, at: u64) {
         self.totals.retries += 1;
+        self.deferred.log_later(JobEvent::Failed, &self.entries[id]);
+        if self.stop_if_periodic(id, at) {
+            return;
+        }
         self.schedule(id, at);
         let entry = &self.entries[id];
         if self.max_attempts.is_none()
@@ -45,7 +49,6 @@ impl<K: Key, T> State<K, T> {
         {
             self.backlog.long_retries.insert(id);
         }
-        self.deferred.log_later(JobEvent::Failed, entry);
     }
 
     /// Returns whether all requests are part of a batch. Without handles, a queue that has had periodic items is a service.

@@ -91,7 +91,9 @@ impl<K: Key, T> State<K, T> {
             }
             Outcome::Postponed(reason, delay) => {
                 self.note_postponement(id, reason);
-                self.put_off(id, delay);
+                if !self.stop_if_periodic(id, self.after(delay)) {
+                    self.put_off(id, delay);
+                }
             }
             Outcome::Failed(error, _) | Outcome::Crashed(error)
                 if let Some(delay) = repeat_if_failed =>

@@ -67,7 +67,7 @@ impl<K: Key, T> State<K, T> {
         let entry = &mut self.entries[id];
         entry.failures = None;
         entry.drops = 0;
-        entry.is_repeat = false;
+        entry.is_periodic = false;
         let left = entry.item.options.group.filter(|old| Some(*old) != item.options.group);
         self.deferred.drop_later(mem::replace(&mut entry.item, item), None);
         left.into_iter().for_each(|group| self.leave_group(group, id));
@@ -130,7 +130,7 @@ impl<K: Key, T> State<K, T> {
         self.deferred.drop_later(item, lease_key);
     }
 
-    /// Removes an item that no worker has. A claimed one stays, but is not repeated.
+    /// Removes an item that no worker has. A claimed one stays until its claim ends, and longer unless it is periodic.
     pub(crate) fn remove_unclaimed(&mut self, id: usize) -> Option<Entry<K, T>> {
         if let Stage::Claimed(_) = self.entries[id].stage {
             self.entries[id].is_removed = true;

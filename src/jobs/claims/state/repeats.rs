@@ -1,4 +1,4 @@
-//! Periodic items: how they repeat, and how closing the queue ends that.
+//! Periodic items: how they repeat, and how a removal or closing the queue ends that.
 
 use core::mem;
 use core::time::Duration;
@@ -17,9 +17,12 @@ impl<K: Key, T> State<K, T> {
     pub(crate) fn repeat_if_failed(&mut self, id: ClaimId, delay: Option<Duration>) {
         self.has_repeats = true;
         self.repeats_if_failed.remove(id.number);
+        if self.claimed(id).is_none() {
+            return;
+        }
+        self.entries[id.entry].is_periodic = true;
         if let Some(delay) = delay
             && self.max_attempts.is_none()
-            && self.claimed(id).is_some()
         {
             self.repeats_if_failed.get_or_insert(id.number, delay);
         }
@@ -51,7 +54,7 @@ impl<K: Key, T> State<K, T> {
             return self.discard(id);
         }
         entry.set_failures(0, last_error);
-        entry.is_repeat = true;
+        entry.is_periodic = true;
         // The workers of a closed queue would never stop if they waited for it.
         if self.ends_repeats {
             return self.keep_for_drain(id, at);
@@ -62,13 +65,32 @@ impl<K: Key, T> State<K, T> {
         self.schedule(id, at);
     }
 
-    /// Sets the repeats aside that no worker has, and all later ones.
+    /// Discards a periodic item that was removed, or sets it aside in a closed queue, instead of its retry at the tick `at`.
+    /// Returns whether it did either. The item is in no stage.
+    pub(super) fn stop_if_periodic(&mut self, id: usize, at: u64) -> bool {
+        let entry = &self.entries[id];
+        if !entry.is_periodic {
+            return false;
+        }
+        if entry.is_removed {
+            self.discard(id);
+            return true;
+        }
+        // A stopped queue delivers no retry anyway, so there the item stays ahead of its group.
+        let is_set_aside = self.ends_repeats && !self.is_stopped;
+        if is_set_aside {
+            self.keep_for_drain(id, at);
+        }
+        is_set_aside
+    }
+
+    /// Sets the periodic items aside that wait for a run. The others follow when their claims end.
     pub(super) fn end_repeats(&mut self) {
         if mem::replace(&mut self.ends_repeats, true) || !self.has_repeats {
             return;
         }
         let mut repeats = Vec::new();
-        for (id, entry) in self.entries.iter().filter(|(_, entry)| entry.is_repeat) {
+        for (id, entry) in self.entries.iter().filter(|(_, entry)| entry.is_periodic) {
             // The order of a group is its head, and then the places of the others.
             match entry.stage {
                 Stage::Ready | Stage::Delayed => repeats.push((0, id)),
