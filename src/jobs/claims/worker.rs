@@ -73,6 +73,9 @@ impl<K: Key, T> Worker<K, T> {
     /// Returns a request for the next item: await it, or [wait](Next::wait) for it. Items with the highest priority
     /// come first, and among them those that were ready first. If no item is ready, the request waits.
     ///
+    /// When a claim of this worker expires, its pending requests go to the back of the line. So the item goes to another
+    /// worker if one waits.
+    ///
     /// # Example
     ///
     /// ```

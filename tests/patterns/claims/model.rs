@@ -377,10 +377,22 @@ impl Model {
 
     /// The claim is over, and the next worker can have the item.
     fn lose(&mut self, claim: usize) {
-        let Claim { key, ended, .. } = self.claims[claim];
+        let Claim { key, worker, ended, .. } = self.claims[claim];
         if self.items.get(&key).is_some_and(|item| item.stage == Stage::Claimed(claim)) {
             let cause = ended.expect("it is over");
+            if cause == Cause::Expired {
+                self.send_to_back(worker);
+            }
             self.count(claim, format!("the worker lost its lease: {cause}"), Some(0));
+        }
+    }
+
+    /// Moves the requests of a worker behind the others, except those for which an item is ready already.
+    fn send_to_back(&mut self, worker: usize) {
+        let served = self.items.values().filter_map(Self::ready_since).count();
+        let line = self.waiting.make_contiguous();
+        if let Some(unserved) = line.get_mut(served..) {
+            unserved.sort_by_key(|(_, other)| *other == worker);
         }
     }
 
@@ -417,15 +429,22 @@ impl Model {
         }
     }
 
-    /// Does what is due by now.
-    pub(crate) fn settle(&mut self) {
-        let (now, step) = (self.now, self.step);
+    /// Makes the items ready whose delays end by `time`.
+    fn end_delays(&mut self, time: u64) {
         for item in self.items.values_mut() {
-            if item.stage.delayed_until().is_some_and(|until| until <= now) {
-                item.stage = Stage::Ready(step);
+            if item.stage.delayed_until().is_some_and(|until| until <= time) {
+                item.stage = Stage::Ready(self.step);
             }
         }
-        for number in 0..self.claims.len() {
+    }
+
+    /// Does what is due by now, in the order of time. That decides which requests are served before their worker's claim expires.
+    pub(crate) fn settle(&mut self) {
+        let now = self.now;
+        let mut numbers = Vec::from_iter(0..self.claims.len());
+        numbers.sort_by_key(|number| self.claims[*number].due);
+        for number in numbers {
+            self.end_delays(self.claims[number].due.min(now));
             let claim = &mut self.claims[number];
             let free_from = claim.limit + claim.term / 8 + 1;
             let is_lost = claim.due <= now && free_from <= now;
@@ -441,5 +460,6 @@ impl Model {
                 claim.due = free_from;
             }
         }
+        self.end_delays(now);
     }
 }

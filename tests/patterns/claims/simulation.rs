@@ -298,8 +298,10 @@ impl Simulation {
             self.requests[request].0 = None;
             self.compare_answer(answer, expected, worker, true);
         }
-        for (task, _) in &mut self.requests {
-            assert!(task.as_mut().and_then(Task::run).is_none(), "it was to wait");
+        // A request that was sent to the back takes its new place when it is polled.
+        for (request, _) in &self.model.waiting {
+            let (task, _) = &mut self.requests[*request];
+            assert!(task.as_mut().unwrap().run().is_none(), "it was to wait");
         }
         for (claim, expected) in self.claims.iter().zip(&self.model.claims) {
             if let Some(claim) = claim {

@@ -41,6 +41,38 @@ fn a_cancelled_request_passes_its_item_on() {
 }
 
 #[test]
+fn the_requests_of_a_worker_whose_claim_expires_go_to_the_back() {
+    let queue = Queue::with(1);
+    let (ann, bob) = (queue.worker("ann"), queue.worker("bob"));
+    let _hangs = claim(&ann);
+    let mut prefetch = Task::waiting(ann.next());
+    let mut healthy = [Task::waiting(bob.next()), Task::waiting(bob.next())];
+    queue.world.jump(RECLAIMED + TICK);
+    assert!(prefetch.run().is_none());
+    let retry = healthy[0].run().unwrap().unwrap();
+    assert_eq!((retry.key(), retry.attempt()), (&1, 2));
+
+    queue.jobs.push(2, 2).unwrap();
+    queue.jobs.push(3, 3).unwrap();
+    let last = prefetch.run().unwrap().unwrap();
+    assert_eq!((healthy[1].run().unwrap().unwrap().key(), last.key()), (&2, &3));
+}
+
+#[test]
+fn a_request_that_was_sent_to_the_back_keeps_its_timeout() {
+    let queue = Queue::with(1);
+    let (ann, bob) = (queue.worker("ann"), queue.worker("bob"));
+    let _hangs = claim(&ann);
+    let mut prefetch = Task::waiting(ann.next().timeout(RECLAIMED + TERM / 2));
+    let mut healthy = Task::waiting(bob.next());
+    queue.world.jump(RECLAIMED + TICK);
+    assert!(prefetch.run().is_none());
+    let _retry = healthy.run().unwrap().unwrap();
+    queue.world.jump(TERM / 2 + TICK);
+    assert_eq!(prefetch.run().unwrap().unwrap_err(), NextError::TimedOut);
+}
+
+#[test]
 fn a_task_that_does_not_come_for_its_item_loses_it() {
     let queue = Queue::new();
     let (ann, bob) = (queue.worker("ann"), queue.worker("bob"));

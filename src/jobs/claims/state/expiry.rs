@@ -83,7 +83,19 @@ impl<K: Key, T> State<K, T> {
             Some(cause) => Outcome::Crashed(format!("the worker lost its lease: {cause}").into()),
             None => Outcome::Crashed("the worker lost its lease".into()),
         };
+        if cause != Some(Cause::Revoked) {
+            // The worker may hang, and must not get the item again while others wait.
+            let worker = claimed.worker;
+            self.dismiss_requests(worker);
+        }
         self.end_at(id, outcome, at)
+    }
+
+    /// Takes the requests of a worker out of the line, and wakes them. Each asks again when it is polled, from the back.
+    fn dismiss_requests(&mut self, worker: u64) {
+        while let Some(signal) = self.waiting.pop_of_worker(worker) {
+            self.wakes.extend(signal.into_waker());
+        }
     }
 
     /// Makes a claim due, because its lease was lost. The caller checks it when the lock is free.
@@ -116,9 +128,7 @@ impl<K: Key, T> State<K, T> {
 
     /// Ends the waits of a worker. Returns its leases.
     pub(crate) fn end_worker(&mut self, worker: u64) -> Vec<Watch<K>> {
-        while let Some(signal) = self.waiting.pop_of_worker(worker) {
-            self.wakes.extend(signal.into_waker());
-        }
+        self.dismiss_requests(worker);
         let own = self.claims_of(worker).into_iter();
         own.filter_map(|id| self.claimed(id)?.lease.clone()).collect()
     }
