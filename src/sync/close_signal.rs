@@ -9,6 +9,16 @@ pub(crate) trait CloseListener: Send + Sync {
     fn on_close(&self);
 }
 
+/// A weak reference keeps the whole allocation of its target. So a large listener owns an `Arc` of a weak reference to
+/// itself, and registers that. Only this small allocation then outlives it.
+impl<L: CloseListener> CloseListener for Weak<L> {
+    fn on_close(&self) {
+        if let Some(listener) = self.upgrade() {
+            listener.on_close();
+        }
+    }
+}
+
 /// The listeners, or `None` once the signal was raised.
 pub(crate) struct CloseSignal(Mutex<Option<Vec<Weak<dyn CloseListener>>>>);
 
@@ -30,6 +40,15 @@ impl CloseSignal {
             listeners.reserve(listeners.len());
         }
         listeners.push(listener);
+    }
+
+    /// Frees what is left of the listeners that were dropped.
+    #[inline]
+    pub(crate) fn shrink_to_fit(&self) {
+        if let Some(listeners) = &mut *self.0.lock() {
+            listeners.retain(|listener| listener.strong_count() > 0);
+            listeners.shrink_to_fit();
+        }
     }
 
     pub(crate) fn raise(&self) {

@@ -144,6 +144,28 @@ fn a_job_queue_catches_up_while_items_are_claimed() {
     assert_eq!(Vec::from_iter(again.iter().map(|it| *it.key())), [5_000, 5_002, 15_002]);
 }
 
+#[test]
+fn job_queues_that_share_leases_are_freed() {
+    own_process!();
+    let leases = World::new().leases;
+    let finish_one = |key| {
+        let jobs = Claims::<u64, ()>::from(leases.clone());
+        jobs.push(key, ()).unwrap();
+        jobs.worker("ann", TERM).next().wait().unwrap().finish().unwrap();
+        jobs
+    };
+    drop(finish_one(0));
+    let before = heap();
+    let queues = RefCell::new(Vec::new());
+    assert_returns(
+        || queues.borrow_mut().extend((0..5_000).map(finish_one)),
+        || drop(queues.take()),
+    );
+    leases.shrink_to_fit();
+    let left = heap() - before;
+    assert!(left < 32 << 10, "{left} bytes are left");
+}
+
 /// Runs a call, and asserts that it allocates or frees little. One that rebuilds a container of a burst does not.
 #[track_caller]
 fn small_step<T>(call: impl FnOnce() -> T) -> T {

@@ -29,13 +29,14 @@ impl<K: Key> LeasesState<K> {
             // 3. Free the rosters that were dropped while one of those walks protected them.
             self.rosters.hazards.reclaim();
 
-            // 4. The queues and the permits, which depend on no other step.
+            // 4. The queues, the permits and the close listeners, which depend on no other step.
             if let Some(queues) = self.queues.get() {
                 queues.shrink(&budget);
             }
             if let Some(permits) = self.permits.get() {
                 permits.backend.shrink();
             }
+            self.time.close_signal().shrink_to_fit();
         }
 
         // 5. The table has a turn of its own. It comes last, as only it runs the user's code, which may stall or panic.
