@@ -457,7 +457,8 @@ impl Model {
             if is_lost {
                 self.lose(number);
             } else if claim.due <= now {
-                claim.due = free_from;
+                // A second revocation can shorten a long grace unnoticed, so the queue checks every 1.25 terms.
+                claim.due = free_from.min(now + claim.term + claim.term / 4);
             }
         }
         self.end_delays(now);
