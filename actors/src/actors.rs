@@ -67,7 +67,7 @@ impl<A: Actor> Actors<A> {
     /// Puts a one-way message into the key's mailbox at once, from any thread, and starts the actor if necessary. The reply
     /// is dropped.
     ///
-    /// If `start` fails, the message waits in order until that has been retried for an hour, or
+    /// If `start` fails, one-way messages wait in order until the newest has waited for an hour, or
     /// [less in a full set](crate::Builder::idle_timeout). A message that is dropped then, or in a shutdown, is
     /// [reported](crate::FailureKind::MessagesDropped) with its key, and counted in [`Stats::lost_messages`].
     ///

@@ -4,9 +4,10 @@ use std::task::Waker;
 
 use leasehold::Token;
 use tokio::sync::oneshot;
-use tokio::task::AbortHandle;
+use tokio::task::{self, AbortHandle};
 
 use super::envelope::SharedEnvelope;
+use super::retry::Sender;
 use crate::actor::{Actor, StopReason};
 use crate::context::Context;
 use crate::failure::Step;
@@ -91,6 +92,12 @@ impl<A: Actor> Activation<A> {
 
     pub(crate) fn has_slot(&self) -> bool {
         !matches!(self.status, Status::Queued(_))
+    }
+
+    /// Returns who is sending a message, judging by the current task.
+    pub(crate) fn sender(&self) -> Sender {
+        let is_own = self.task.as_ref().is_some_and(|own| Some(own.abort.id()) == task::try_id());
+        if is_own { Sender::OwnStep } else { Sender::Outside }
     }
 
     pub(crate) fn is_in_backoff(&self) -> bool {

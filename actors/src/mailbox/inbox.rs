@@ -20,7 +20,7 @@ pub(crate) struct Inbox<A: Actor> {
     first: Option<SharedEnvelope<A>>,
     /// The messages behind `first`.
     rest: VecDeque<SharedEnvelope<A>>,
-    /// So many of the oldest messages are known to be one-way. So a failed start does not scan the backlog again.
+    /// So many of the oldest messages are known to be one-way. So a failure does not scan the backlog again.
     known_sends: usize,
     /// The oldest comes first.
     stop_requests: Vec<StopRequest>,
@@ -93,6 +93,13 @@ impl<A: Actor> Inbox<A> {
 
     pub(crate) fn take_all(&mut self) -> Vec<SharedEnvelope<A>> {
         self.take_oldest(self.len())
+    }
+
+    /// Returns whether a message has a caller.
+    pub(crate) fn has_call(&mut self) -> bool {
+        let unknown = self.iter().skip(self.known_sends);
+        self.known_sends += unknown.take_while(|envelope| envelope.kind() == Kind::Send).count();
+        self.known_sends < self.len()
     }
 
     /// Removes the messages that have a caller. There must be no request to stop.

@@ -20,7 +20,7 @@
 //! | [`Status`] | The instance is | A stall is ended by |
 //! |---|---|---|
 //! | `Queued` | waiting for a [slot](crate::slots) | the end of its victim, or of another instance |
-//! | `Backoff` | waiting to [retry] after a failure | its delay, a call, a stop or a shutdown |
+//! | `Backoff` | waiting to [retry] after a failure | its delay, a call, a stop or a shutdown; any message, unless `start` has failed |
 //! | `Scheduled` | parked in the mailbox, or not yet started | a second task |
 //! | `Running` | in its task, which starts it or runs a step | the expiry of its lease |
 //! | `Idle` | parked in the mailbox | – |

@@ -1,5 +1,6 @@
 //! For how long a key has been failing. That decides its backoff, and when it gives up its timer and one-way messages.
 
+use std::mem;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -9,16 +10,54 @@ use crate::failure::Step;
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 
-/// Nothing is retried for longer than this.
+/// For how long a timer is retried, and a `start` for its newest one-way message.
 pub(crate) const RETRY_LIMIT: Duration = Duration::from_hours(1);
 
 /// When each of a key's present streaks of failures began.
 ///
-/// A failed message begins none, as it is not retried. Nor does a handled one end any, as it shows nothing about the timer.
+/// A handled message does not end that of the timer, as it shows nothing about the timer.
 #[derive(Default)]
 pub(crate) struct Streaks {
-    start: Option<Instant>,
+    start: Option<StartStreak>,
     timer: Option<TimerStreak>,
+    messages: Option<MessageStreak>,
+}
+
+/// Who has sent a one-way message.
+#[derive(Clone, Copy)]
+pub(crate) enum Sender {
+    /// A step of the key that the message is for.
+    OwnStep,
+    Outside,
+}
+
+struct StartStreak {
+    since: Instant,
+    /// When the newest one-way message from outside arrived, or `since` if that is later.
+    newest_send: Instant,
+}
+
+/// Failed messages between which the inbox has not become shorter.
+///
+/// A failed message is not retried, so a backlog ends by itself. Only an actor that refills its own inbox can fail without
+/// end. So this counts what `start` and the steps that fail send to their own key, and no other message.
+struct MessageStreak {
+    since: Instant,
+    /// How many more of those were sent since the last failure than messages have ended.
+    surplus: usize,
+    /// Those of the present step, which count once its result is known.
+    sent_in_step: usize,
+}
+
+impl MessageStreak {
+    fn count_step(&mut self) {
+        self.surplus += mem::take(&mut self.sent_in_step);
+    }
+
+    /// Returns the streak after a message has ended, or `None` if the inbox has become shorter.
+    fn after_message(self) -> Option<Self> {
+        Some(Self { surplus: self.surplus.checked_sub(1)?, ..self })
+    }
 }
 
 struct TimerStreak {
@@ -44,8 +83,14 @@ impl Streaks {
         timer: Option<Instant>,
         now: Instant,
     ) -> Duration {
+        if let Some(messages) = &mut self.messages {
+            messages.count_step();
+        }
         match step {
-            Step::Start => now - *self.start.get_or_insert(now),
+            Step::Start => {
+                let first = StartStreak { since: now, newest_send: now };
+                now - self.start.get_or_insert(first).since
+            }
             Step::Timer => {
                 let first = TimerStreak { since: now, last_failure: now };
                 self.timer.get_or_insert(first).record_failure(timer.unwrap_or(now), now)
@@ -54,12 +99,48 @@ impl Streaks {
         }
     }
 
+    /// Follows [`record_failure`](Self::record_failure) for a message that has left others unread. Returns for how long
+    /// messages have been failing, or `None` if the inbox is shorter than at the previous failure.
+    pub(crate) fn extend_messages(&mut self, now: Instant) -> Option<Duration> {
+        let since = self.messages.take().and_then(MessageStreak::after_message).map(|it| it.since);
+        self.messages =
+            Some(MessageStreak { since: since.unwrap_or(now), surplus: 0, sent_in_step: 0 });
+        since.map(|since| now - since)
+    }
+
+    /// Records that the inbox has accepted a one-way message.
+    pub(crate) fn record_send(&mut self, sender: Sender) {
+        match (sender, &mut self.start, &mut self.messages) {
+            (Sender::Outside, Some(start), _) => start.newest_send = Instant::now(),
+            (Sender::OwnStep, _, Some(messages)) => messages.sent_in_step += 1,
+            _ => {}
+        }
+    }
+
+    /// Returns for how long the newest one-way message has waited for a `start` that fails.
+    pub(crate) fn newest_send_wait(&self, now: Instant) -> Duration {
+        self.start.as_ref().map_or(Duration::ZERO, |start| now - start.newest_send)
+    }
+
     /// Records that a step has succeeded, and whether it has left a timer.
     pub(crate) fn record_success(&mut self, step: Step, has_timer: bool) {
         self.start = None;
         if step == Step::Timer || !has_timer {
             self.forget_timer();
         }
+        match &mut self.messages {
+            Some(messages) if step == Step::Start => messages.count_step(),
+            // What any other step sends before it succeeds is progress, as when a crawler follows links.
+            Some(messages) => messages.sent_in_step = 0,
+            None => {}
+        }
+        if step == Step::Message {
+            self.messages = self.messages.take().and_then(MessageStreak::after_message);
+        }
+    }
+
+    pub(crate) fn forget_messages(&mut self) {
+        self.messages = None;
     }
 
     pub(crate) fn forget_timer(&mut self) {
@@ -71,7 +152,7 @@ impl Streaks {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.start.is_none() && self.timer.is_none()
+        self.start.is_none() && self.timer.is_none() && self.messages.is_none()
     }
 }
 

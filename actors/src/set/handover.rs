@@ -83,9 +83,8 @@ impl<A: Actor> Set<A> {
         let now = Instant::now();
         let streaks = state.streaks.get_or_insert_default();
         let failing_for = streaks.record_failure(step, state.timer, now);
-        // A shutdown has no time for more than the shortest backoff. If its future is dropped, the set outlives the grace.
-        let is_in_grace = self.grace.end().is_some_and(|end| now <= end);
-        let delay = backoff(if is_in_grace { Duration::ZERO } else { failing_for }, hash);
+        let newest_send_wait = streaks.newest_send_wait(now);
+        let delay = self.backoff(failing_for, hash, now);
 
         // 1. The timer. If it has failed itself, it waits even if a message starts the successor earlier.
         let mut dropped_timer = None;
@@ -96,22 +95,51 @@ impl<A: Actor> Set<A> {
             state.timer = Some(now + delay);
         }
 
-        // 2. After a later step, unread messages need a successor at once. The timer needs none before it is due.
+        // 2. After a later step, the successor gets the unread messages.
         if step != Step::Start {
             let rejected = take_orphans(state);
-            let only_timer = state.timer.filter(|_| !state.inbox.has_message());
-            let backoff = only_timer.map(|due| wait_for_timer(due - now, hash));
+            let backoff = self.delay_of_successor(state, hash, step, now);
             return Handover { rejected, dropped_timer, backoff };
         }
 
-        // 3. After a failed start, callers decide for themselves whether to retry. One-way messages wait as the timer does.
+        // 3. After a failed start, callers decide for themselves whether to retry. One-way messages wait as long as the newest.
         // In a full set, they keep the key's slot no longer than an idle instance would.
         let is_idle = failing_for >= self.settings.idle_timeout && state.timer.is_none();
         let is_full = self.slots.taken() >= self.settings.max_actors;
-        let gives_up = failing_for >= RETRY_LIMIT || (is_idle && is_full);
+        let gives_up = newest_send_wait >= RETRY_LIMIT || (is_idle && is_full);
         let envelopes = if gives_up { state.inbox.take_all() } else { state.inbox.take_calls() };
         let rejected = Rejected { envelopes, error: CallError::StartFailed(kind.clone()) };
         Handover { rejected, dropped_timer, backoff: Some(delay) }
+    }
+
+    /// Returns how long a successor waits after a step other than `start` has failed, or `None` if it starts at once.
+    fn delay_of_successor(
+        &self,
+        state: &mut State<A>,
+        hash: u64,
+        step: Step,
+        now: Instant,
+    ) -> Option<Duration> {
+        let streaks = state.streaks.get_or_insert_default();
+        // The timer needs no successor before it is due.
+        let for_timer = state.timer.map(|due| wait_for_timer(due - now, hash));
+        if !state.inbox.has_message() {
+            streaks.forget_messages();
+            return for_timer;
+        }
+
+        // Unread messages need one at once, unless the actor replaces each that fails. Even then, no caller has to wait.
+        if step != Step::Message {
+            return None;
+        }
+        let failing_for = streaks.extend_messages(now).filter(|_| !state.inbox.has_call())?;
+        Some(self.backoff(failing_for, hash, now).min(for_timer.unwrap_or(Duration::MAX)))
+    }
+
+    fn backoff(&self, failing_for: Duration, hash: u64, now: Instant) -> Duration {
+        // A shutdown has no time for more than the shortest backoff. If its future is dropped, the set outlives the grace.
+        let is_in_grace = self.grace.end().is_some_and(|end| now <= end);
+        backoff(if is_in_grace { Duration::ZERO } else { failing_for }, hash)
     }
 }
 

@@ -187,6 +187,11 @@ impl<A: Actor> Set<A> {
         if state.inbox.len() >= self.settings.mailbox_capacity {
             return Err(self.count_rejection(CallError::MailboxFull));
         }
+        if let Some(streaks) = &mut state.streaks
+            && envelope.kind() == Kind::Send
+        {
+            streaks.record_send(state.activation.sender());
+        }
         state.inbox.push(envelope);
         Ok(())
     }

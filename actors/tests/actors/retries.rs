@@ -387,6 +387,141 @@ fn one_way_messages_are_dropped_and_reported_after_an_hour_or_the_idle_timeout_o
 }
 
 #[test]
+fn the_hour_counts_from_the_newest_one_way_message() {
+    paused_for(2 * HOUR, async {
+        let actors = in_an_outage(for_hours(), 1);
+        sleep(HOUR - secs(5)).await;
+        (1..=100).for_each(|number| actors.send("a", Act::Note(number)).unwrap());
+        sleep(secs(30)).await;
+        actors.shared().script("a", Step::Start, Act::Nothing);
+        sleep(secs(11)).await;
+        assert_eq!(actors.shared().notes("a"), Vec::from_iter(0..=100));
+    });
+}
+
+#[test]
+fn no_call_rejected_message_or_message_from_start_extends_the_hour() {
+    paused_for(2 * HOUR, async {
+        let actors = build(builder().mailbox_capacity(500).leases(LeaseClock::new().leases));
+        actors.shared().script("a", Step::Start, send_to_self(Act::Nothing).then(Act::Fail));
+        actors.send("a", Act::Nothing).unwrap();
+        sleep(secs(600)).await;
+        actors.send("a", Act::Nothing).unwrap();
+        sleep(secs(600)).await;
+        assert_matches!(actors.call("a", Act::Nothing).await, Err(CallError::StartFailed(_)));
+        sleep(HOUR - secs(601)).await;
+        assert_eq!(actors.stats().lost_messages, 0);
+        sleep(secs(12)).await;
+        assert!(!actors.contains("a"));
+    });
+    paused_for(2 * HOUR, async {
+        let builder = builder().mailbox_capacity(1).leases(LeaseClock::new().leases);
+        let actors = in_an_outage(build(builder), 1);
+        sleep(HOUR - secs(1)).await;
+        actors.send("a", Act::Nothing).unwrap_err();
+        sleep(secs(12)).await;
+        assert_eq!(actors.shared().dropped_messages("a"), [(1, KeptFailing)]);
+    });
+}
+
+fn send_to_self(message: Act) -> Act {
+    Act::run(move |cx| _ = cx.actors().send("a", message.clone()))
+}
+
+/// Takes a millisecond, so that the paused clock advances even if the successors do not back off.
+fn fail_slowly() -> Act {
+    Act::Sleep(ms(1)).then(Act::Fail)
+}
+
+/// Returns a set in which each `start` of `a` does this, a minute after a message has failed.
+async fn a_minute_after_a_failure(start: Act) -> Actors<Probe> {
+    let actors = probes();
+    actors.shared().script("a", Step::Start, start);
+    actors.send("a", Act::Fail).unwrap();
+    sleep(secs(60)).await;
+    actors
+}
+
+#[test]
+fn an_actor_that_keeps_sending_itself_a_failing_message_backs_off() {
+    fn resend_and_fail() -> Act {
+        Act::run(|cx| cx.actors().send("a", resend_and_fail()).unwrap()).then(fail_slowly())
+    }
+    paused(async {
+        let only_once = Act::run(|cx| cx.shared().script("a", Step::Start, Act::Nothing));
+        for start in [
+            send_to_self(fail_slowly()),
+            send_to_self(fail_slowly()).then(send_to_self(fail_slowly())),
+            send_to_self(fail_slowly()).then(send_to_self(Act::Nothing)),
+            send_to_self(resend_and_fail()).then(only_once),
+        ] {
+            let origin = Instant::now();
+            let actors = a_minute_after_a_failure(start).await;
+            let starts = actors.shared().times("a", Event::Start, origin);
+            assert!(starts.len() < 30, "{} starts", starts.len());
+            assert!(*starts.last().unwrap() >= secs(49), "{starts:?}");
+        }
+    });
+}
+
+#[test]
+fn a_message_from_outside_starts_an_actor_that_backs_off_from_its_own() {
+    paused(async {
+        let actors = a_minute_after_a_failure(send_to_self(fail_slowly())).await;
+        let before = actors.stats().starts;
+        actors.send("a", Act::Nothing).unwrap();
+        sleep(ms(10)).await;
+        assert_eq!(actors.stats().starts, before + 1);
+
+        // Messages that fail are ahead of this call.
+        let origin = Instant::now();
+        actors.call("a", Act::Nothing).await.unwrap();
+        assert!(origin.elapsed() < ms(10), "{:?}", origin.elapsed());
+    });
+}
+
+#[test]
+fn an_actor_that_backs_off_from_its_own_messages_runs_its_timer_on_time() {
+    paused(async {
+        let origin = Instant::now();
+        let set_timer = Act::run(|cx| cx.set_timer_if_sooner(ms(45_500)));
+        let actors = a_minute_after_a_failure(set_timer.then(send_to_self(fail_slowly()))).await;
+        let [run] = actors.shared().times("a", Event::Timer, origin).try_into().unwrap();
+        assert!((ms(45_500)..=ms(45_600)).contains(&run), "{run:?}");
+    });
+}
+
+#[test]
+fn failing_messages_from_outside_are_never_delayed() {
+    paused(async {
+        let actors = probes();
+        // They arrive faster than they fail, so the inbox grows.
+        for number in 0..100 {
+            actors.send("a", Act::Sleep(ms(20)).then(Act::Note(number)).then(Act::Fail)).unwrap();
+            sleep(ms(10)).await;
+        }
+        sleep(ms(1_010)).await;
+        assert_eq!(actors.shared().notes("a"), Vec::from_iter(0..100));
+    });
+}
+
+#[test]
+fn work_that_a_successful_handler_sends_its_actor_is_never_delayed() {
+    /// Visits a binary tree. Each node has one message that fails.
+    fn visit(depth: u32) -> Act {
+        let Some(below) = depth.checked_sub(1) else { return Act::Fail };
+        let descend = Act::run(move |cx| cx.actors().send("a", visit(below)).unwrap());
+        send_to_self(Act::Fail).then(descend.clone()).then(descend)
+    }
+    paused(async {
+        let actors = probes();
+        actors.send("a", visit(5)).unwrap();
+        sleep(ms(1)).await;
+        assert_eq!(actors.stats().failures, 63);
+    });
+}
+
+#[test]
 fn a_full_set_drops_no_messages_of_a_key_whose_timer_keeps_its_slot() {
     paused(async {
         let actors = build(builder().max_actors(1));

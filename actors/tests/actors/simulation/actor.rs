@@ -105,6 +105,14 @@ impl Run {
         self.below(self.settings.keys.into()) as u8
     }
 
+    /// Returns whether this kind of step is in an outage.
+    fn is_down(&self, process: usize, step: Step) -> bool {
+        self.settings.outage.is_some_and(|outage| {
+            let time = outage.from..outage.from + outage.length;
+            outage.step == step && process == 0 && time.contains(&self.origin.elapsed())
+        })
+    }
+
     /// Records that a message is about to be posted, and returns it.
     pub(super) fn message(
         &self,
@@ -147,14 +155,16 @@ pub(super) struct Erratic {
     _census: Census,
 }
 
-/// Sends a one-way message to any key, and records the outcome.
-pub(super) fn send(actors: &Actors<Erratic>) {
-    let Shared { run, process, .. } = actors.shared();
-    let to = Target { process: *process, key: run.any_key() };
+/// Sends a one-way message, and records the outcome. `from` is the key of the step that sends it, if one does.
+pub(super) fn send(actors: &Actors<Erratic>, to: Target, from: Option<Target>) {
+    let run = &actors.shared().run;
     let message = run.message(to, Method::Send, None);
     let id = message.id;
     let result = actors.send(&name_of(to.key), message);
     run.record(Event::Sent { id });
+    if from == Some(to) {
+        run.record(Event::SentToSelf { id });
+    }
     let outcome = match result {
         Ok(()) => Outcome::Accepted,
         Err(rejected) => {
@@ -184,7 +194,8 @@ fn request(cx: &Context<Erratic>, request: Request) {
 
 /// Runs the body of any step.
 async fn work(cx: &Context<Erratic>, step: Step, id: Option<u32>) -> Result<(), Fatal> {
-    let Shared { run, process, .. } = cx.shared();
+    let run = &cx.shared().run;
+    let own = instance(cx).target;
     // Later steps end no timer, or none would last through a long outage.
     let is_early = run.origin.elapsed() < 10 * run.settings.term;
     match run.below(100) {
@@ -197,18 +208,18 @@ async fn work(cx: &Context<Erratic>, step: Step, id: Option<u32>) -> Result<(), 
         54..57 => request(cx, Request::SetTimerIfSooner(run.time_below(100))),
         57..59 if is_early => request(cx, Request::CancelTimer),
         59..64 if is_early => request(cx, Request::Stop),
-        64..72 => send(cx.actors()),
+        64..72 => send(cx.actors(), Target { key: run.any_key(), ..own }, Some(own)),
         72..76 => request(cx, Request::SetTimer(run.time_below(400))),
         // This can exceed the longest backoff.
         76 => request(cx, Request::SetTimer(run.time_below(2_000))),
         _ => {}
     }
 
-    let is_down = run.settings.outage.is_some_and(|outage| {
-        let time = outage.from..outage.from + outage.length;
-        outage.step == step && *process == 0 && time.contains(&run.origin.elapsed())
-    });
-    if is_down || run.below(1_000) < run.settings.faults {
+    // Each successor then has another message that fails.
+    if step == Step::Start && run.is_down(own.process, Step::Message) {
+        send(cx.actors(), own, Some(own));
+    }
+    if run.is_down(own.process, step) || run.below(1_000) < run.settings.faults {
         return fail(cx).await;
     }
 

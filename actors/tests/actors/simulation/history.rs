@@ -57,6 +57,8 @@ pub(super) enum Event {
     Sending { id: u32, to: Target, method: Method, max_wait: Option<Duration> },
     /// The method that posts it has returned.
     Sent { id: u32 },
+    /// That sender is a step of the key that the message is for.
+    SentToSelf { id: u32 },
     /// Its sender has the outcome.
     Ended { id: u32, outcome: Outcome },
     /// `Actors::stop` is about to be called.

@@ -109,7 +109,8 @@ fn the_workload_reaches_every_outcome() {
         TimerKeepsMessagesInFullSet ShutdownRetriesStart ShutdownShortensBackoff \
         SuccessorWaitsForTimer SuccessorWaitsLongestBackoff TimerOutlivesFailedStop \
         TimerOutlivesFailure FailedTimerRunsAgain FailedStepChangesTimer StartFailsForAnHour TimerFailsForAnHour \
-        EvictionBesideTimer StopEndsTimerInBackoff";
+        EvictionBesideTimer StopEndsTimerInBackoff NewMessageExtendsTheHour \
+        OwnMessagesBackOff CallOverridesOwnMessages";
     let mut missing = BTreeSet::from_iter(cases.split_whitespace());
     for seed in 0..1_000 {
         let (history, reached) = simulate(seed);

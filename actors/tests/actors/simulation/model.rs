@@ -23,6 +23,9 @@ pub(super) enum Situation {
     MessageOutlivesFailedStart,
     MessagesOutlastIdleTimeout,
     MessagesWaitForAnHour,
+    NewMessageExtendsTheHour,
+    OwnMessagesBackOff,
+    CallOverridesOwnMessages,
     FullSetDropsMessages,
     TimerKeepsMessagesInFullSet,
     SuccessorWaitsForTimer,
@@ -65,8 +68,25 @@ struct Plan {
     wants_stop: bool,
 }
 
+/// A streak of failed messages, in which the key has sent itself at least as many messages as it has read.
+#[derive(Clone, Copy, Debug)]
+struct Spin {
+    since: Duration,
+    /// Since the last of these failures: what `start` and failed steps have sent, less the messages that have ended.
+    surplus: usize,
+}
+
+impl Spin {
+    /// Returns the streak after a message has ended, if it goes on.
+    fn after_message(self) -> Option<Self> {
+        Some(Self { surplus: self.surplus.checked_sub(1)?, ..self })
+    }
+}
+
 #[derive(Debug, Default)]
 struct Running {
+    /// The messages that the present step has sent to its own key.
+    sent_to_self: usize,
     step: Option<Step>,
     /// Replaces the key's plan if the step succeeds.
     draft: Plan,
@@ -86,7 +106,15 @@ struct State {
     posted: BTreeSet<u32>,
     /// The accepted one-way messages among them.
     unread: BTreeSet<u32>,
+    /// The last message that the key has sent itself.
+    own_message: Option<u32>,
+    /// When it last accepted a one-way message from anyone else.
+    newest_send: Duration,
 
+    /// A history does not show when a call leaves the inbox without beginning. So this streak is certain, as it has seen no call.
+    certain_spin: Option<Spin>,
+    /// And this one is the longest that is possible.
+    possible_spin: Option<Spin>,
     /// When a successor starts after a failure.
     retry: Option<Window>,
     /// The first of the failed starts since the last successful one.
@@ -118,6 +146,34 @@ impl State {
         self.plan.timer.is_some() || !self.unread.is_empty()
     }
 
+    fn has_pending_call(&self) -> bool {
+        self.posted.len() > self.unread.len()
+    }
+
+    /// Applies a change to both streaks of failed messages.
+    fn change_spins(&mut self, change: impl Fn(Spin) -> Option<Spin>) {
+        self.certain_spin = self.certain_spin.and_then(&change);
+        self.possible_spin = self.possible_spin.and_then(&change);
+    }
+
+    fn count_sent_to_self(&mut self, sent: usize) {
+        self.change_spins(|spin| Some(Spin { surplus: spin.surplus + sent, ..spin }));
+    }
+
+    /// Continues each streak with a message that has failed now, or begins another.
+    fn fail_message(&mut self, now: Duration) {
+        self.change_spins(Spin::after_message);
+        let next = |spin: Option<Spin>| Spin { since: spin.map_or(now, |it| it.since), surplus: 0 };
+        let is_certain = !self.unread.is_empty() && !self.has_pending_call();
+        self.certain_spin = is_certain.then_some(next(self.certain_spin));
+        self.possible_spin = (!self.posted.is_empty()).then_some(next(self.possible_spin));
+    }
+
+    /// Returns the longest backoff of a step that has been failing for so long.
+    fn backoff(&self, lasted: Duration) -> Duration {
+        lasted.clamp(BACKOFF_MIN, if self.is_closed() { BACKOFF_MIN } else { BACKOFF_MAX })
+    }
+
     /// Returns whether an instance runs, and nobody has asked it to stop.
     fn is_staying(&self) -> bool {
         let stays = |it: &Running| it.step != Some(Step::Stop) && !it.is_asked_to_stop;
@@ -143,6 +199,9 @@ impl State {
     fn forget_failures(&mut self) {
         if self.plan.timer.is_none() {
             self.timer_fails_since = None;
+        }
+        if self.posted.is_empty() && self.running.is_none() {
+            self.change_spins(|_| None);
         }
         if !self.has_work() {
             self.start_fails_since = None;
@@ -173,6 +232,9 @@ impl Model<'_> {
             Event::Sending { id, to, method, .. } if to == key => self.post(id, method),
             Event::Ended { id, ref outcome } if self.state.posted.contains(&id) => {
                 self.end_post(id, outcome)?;
+            }
+            Event::SentToSelf { id } if self.state.posted.contains(&id) => {
+                self.state.own_message = Some(id);
             }
             Event::StopAsked { id, to } if to == key => self.ask_to_stop(id),
             Event::Started(by) if by.target == key => self.start()?,
@@ -223,7 +285,18 @@ impl Model<'_> {
 
     fn post(&mut self, id: u32, method: Method) {
         self.state.posted.insert(id);
-        if method == Method::Call && !self.state.is_closed() {
+        if method != Method::Send {
+            self.state.certain_spin = None;
+        }
+        // This holds for a full mailbox too.
+        let ends_backoff = match method {
+            Method::Call => true,
+            Method::Send => {
+                self.state.start_fails_since.is_none() && !self.history.is_distributed()
+            }
+            Method::CallIfRunning => false,
+        };
+        if ends_backoff && !self.state.is_closed() {
             self.end_backoff();
         }
     }
@@ -236,8 +309,10 @@ impl Model<'_> {
         let is_local = self.state.is_staying() || !self.history.is_distributed();
         require!(Local, is_local, "it has accepted a message");
         self.state.unread.insert(id);
-        if self.state.start_fails_since.is_none() {
-            self.end_backoff();
+        if self.state.own_message == Some(id) {
+            self.running()?.sent_to_self += 1;
+        } else {
+            self.state.newest_send = self.now;
         }
         Ok(())
     }
@@ -313,6 +388,7 @@ impl Model<'_> {
         let Plan { timer, .. } = std::mem::take(&mut self.state.plan);
         let is_on_purpose = matches!(reason, StopReason::Requested | StopReason::Shutdown);
         require!(Timer, timer.is_none() || is_on_purpose, "it has stopped with a timer");
+        self.state.change_spins(|_| None);
         self.begin(Step::Stop)?;
         Ok(())
     }
@@ -346,12 +422,15 @@ impl Model<'_> {
         let running = self.running()?;
         running.step = None;
         let draft = running.draft;
+        let sent_to_self = std::mem::take(&mut running.sent_to_self);
         match step {
             Step::Start => {
+                self.state.count_sent_to_self(sent_to_self);
                 let has_failed = self.state.start_fails_since.take().is_some();
                 let have_waited = has_failed && !self.state.unread.is_empty();
                 self.note(Situation::MessageOutlivesFailedStart, have_waited);
             }
+            Step::Message => self.state.change_spins(Spin::after_message),
             Step::Timer => self.state.timer_fails_since = None,
             Step::Stop => {
                 self.state.running = None;
@@ -373,7 +452,9 @@ impl Model<'_> {
         // `Context::stop` ends the timer, even if the instance fails first. An `Actors::stop` that fails ends nothing.
         if state.plan.wants_stop {
             state.plan = Plan::default();
+            state.change_spins(|_| None);
         }
+        state.count_sent_to_self(failed.sent_to_self);
 
         if step == Step::Timer {
             if let (Some(since), Some(timer)) = (&mut state.timer_fails_since, state.plan.timer) {
@@ -388,8 +469,7 @@ impl Model<'_> {
             Step::Timer => now - *state.timer_fails_since.get_or_insert(now),
             _ => Duration::ZERO,
         };
-        let longest = if state.is_closed() { BACKOFF_MIN } else { BACKOFF_MAX };
-        let backoff = lasted.clamp(BACKOFF_MIN, longest);
+        let backoff = state.backoff(lasted);
         let window = Window { earliest: now + backoff / 2, latest: now + backoff };
         let has_timer = state.plan.timer.is_some();
         state.gives_up_timer = has_timer && lasted >= HOUR;
@@ -399,19 +479,25 @@ impl Model<'_> {
 
         let holds_messages = step == Step::Start && !state.unread.is_empty();
         let is_idle = holds_messages && lasted >= self.history.idle_timeout;
-        let frees_slot = is_idle && was_full && !has_timer;
-        state.gives_up_messages = frees_slot || (holds_messages && lasted >= HOUR);
+        let frees_slot = is_idle && was_full && (!has_timer || state.gives_up_timer);
+        let have_waited = holds_messages && lasted.min(now - state.newest_send) >= HOUR;
+        state.gives_up_messages = frees_slot || have_waited;
 
         let is_retried = holds_messages && !state.gives_up_messages;
         let is_closed = state.is_closed();
         state.shutdown_failures += usize::from(is_closed && !is_retried);
 
         let gives_up_timer = state.gives_up_timer;
-        self.state.retry = Some(if step == Step::Start { window } else { self.next_start() });
+        self.state.retry = Some(match step {
+            Step::Start => window,
+            Step::Message => self.next_start_after_message(),
+            _ => self.next_start(),
+        });
         self.note(Situation::FailedStepChangesTimer, has_changed_timer);
         self.note(Situation::TimerOutlivesFailedStop, failed.is_asked_to_stop && has_timer);
         self.note(Situation::MessagesOutlastIdleTimeout, is_idle && !was_full);
-        self.note(Situation::MessagesWaitForAnHour, holds_messages && lasted >= HOUR);
+        self.note(Situation::MessagesWaitForAnHour, have_waited);
+        self.note(Situation::NewMessageExtendsTheHour, is_retried && lasted >= HOUR);
         self.note(Situation::FullSetDropsMessages, frees_slot && lasted < HOUR);
         self.note(Situation::TimerKeepsMessagesInFullSet, is_idle && was_full && is_retried);
         self.note(Situation::ShutdownRetriesStart, is_closed && is_retried);
@@ -423,20 +509,52 @@ impl Model<'_> {
         self.note(Situation::TimerFailsForAnHour, gives_up_timer && step == Step::Timer);
     }
 
-    /// Returns when a successor starts, if a step other than `start` has just failed.
-    fn next_start(&mut self) -> Window {
+    /// Returns whether a call is certainly in the inbox. One that has not ended may have left it, but not if it begins later.
+    fn has_call(&self) -> bool {
+        let State { posted, unread, .. } = &self.state;
+        let is_call = |id| posted.contains(id) && !unread.contains(id);
+        let begins = |event| matches!(event, &Event::Began { ref id, .. } if is_call(id));
+        self.state.has_pending_call() && self.history.events().skip(self.position).any(begins)
+    }
+
+    /// Returns when a successor starts for this timer.
+    fn start_for(&self, timer: Window) -> Window {
         let now = self.now;
+        Window {
+            earliest: timer.earliest.clamp(now + BACKOFF_MIN / 2, now + BACKOFF_MAX / 2),
+            latest: timer.latest.clamp(now + BACKOFF_MIN, now + BACKOFF_MAX),
+        }
+    }
+
+    /// Returns when a successor starts, if a message has just failed.
+    fn next_start_after_message(&mut self) -> Window {
+        let now = self.now;
+        let lasted = |spin: Option<Spin>| Some(now - spin?.after_message()?.since);
+        let certain = lasted(self.state.certain_spin);
+        let possible = lasted(self.state.possible_spin).filter(|_| !self.state.unread.is_empty());
+        self.state.fail_message(now);
+        let Some(possible) = possible else { return self.next_start() };
+        if self.has_call() {
+            self.note(Situation::CallOverridesOwnMessages, true);
+            return self.next_start();
+        }
+
+        self.note(Situation::OwnMessagesBackOff, certain.is_some());
+        let earliest = certain.map_or(AT_ONCE, |lasted| now + self.state.backoff(lasted) / 2);
+        let latest = now + self.state.backoff(possible);
+        let Some(timer) = self.state.plan.timer else { return Window { earliest, latest } };
+        let for_timer = self.start_for(timer);
+        Window { earliest: earliest.min(for_timer.earliest), latest: latest.min(for_timer.latest) }
+    }
+
+    /// Returns when a successor starts that needs no backoff, if a step other than `start` has just failed.
+    fn next_start(&mut self) -> Window {
         let State { posted, unread, plan, .. } = &self.state;
-        // A call that has not ended may have left the inbox. If it begins later, it has not.
-        let begins =
-            |event: &Event| matches!(event, Event::Began { id, .. } if posted.contains(id));
-        let has_call = !posted.is_empty() && self.history.events().skip(self.position).any(begins);
-        let Some(timer) = plan.timer.filter(|_| unread.is_empty() && !has_call) else {
-            return Window { earliest: AT_ONCE, latest: now };
+        let Some(timer) = plan.timer.filter(|_| unread.is_empty() && !self.has_call()) else {
+            return Window { earliest: AT_ONCE, latest: self.now };
         };
 
-        let earliest = timer.earliest.clamp(now + BACKOFF_MIN / 2, now + BACKOFF_MAX / 2);
-        let latest = timer.latest.clamp(now + BACKOFF_MIN, now + BACKOFF_MAX);
+        let Window { earliest, latest } = self.start_for(timer);
         let earliest = if posted.is_empty() { earliest } else { AT_ONCE };
         self.note(Situation::SuccessorWaitsForTimer, earliest == latest);
         self.note(Situation::SuccessorWaitsLongestBackoff, latest < timer.earliest);

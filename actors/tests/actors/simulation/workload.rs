@@ -28,7 +28,7 @@ impl Settings {
             idle_timeouts.push(secs(3_800));
         }
         let outage = Outage {
-            step: random.choice([Step::Start, Step::Start, Step::Timer]).unwrap(),
+            step: random.choice([Step::Start, Step::Start, Step::Timer, Step::Message]).unwrap(),
             from: term / 10 * random.u32(..15),
             length: random.choice(lengths).unwrap(),
         };
@@ -210,7 +210,7 @@ async fn client(actors: Actors<Erratic>, leases: Leases<Name>) {
     for _ in 0..ACTIONS_PER_CLIENT {
         let to = Target { process, key: run.any_key() };
         match run.below(100) {
-            0..25 => send(&actors),
+            0..25 => send(&actors, to, None),
             25..75 => _ = pending.spawn(call(&actors, to, Method::Call)),
             75..88 => _ = pending.spawn(call(&actors, to, Method::CallIfRunning)),
             88..95 => _ = pending.spawn(stop(&actors, to)),

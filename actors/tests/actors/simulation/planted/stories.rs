@@ -8,8 +8,8 @@ use leasehold_actors::{CallError, DropReason, FailureKind, Step, StopReason};
 use super::{KEY, commit, error, failure, sending, valid};
 use crate::harness::{ms, secs};
 use crate::simulation::history::Event::{
-    Began, Ended, Faulted, MessagesDropped, Reported, Requested, Running, Sent, ShutdownBegan,
-    ShutdownEnded, Started, StopAsked, StopEnded, Stopping, TimerDropped, TimerRang,
+    Began, Ended, Faulted, MessagesDropped, Reported, Requested, Running, Sent, SentToSelf,
+    ShutdownBegan, ShutdownEnded, Started, StopAsked, StopEnded, Stopping, TimerDropped, TimerRang,
 };
 use crate::simulation::history::{
     Entry, Event, History, Instance, Losses, Method, Outcome, Request, Target, Totals,
@@ -80,6 +80,18 @@ impl Story {
     fn send(mut self) -> Self {
         self.unread.push_back(self.next_id);
         self.post(Method::Send, Outcome::Accepted)
+    }
+
+    fn send_to_self(self) -> Self {
+        let id = self.next_id;
+        let mut story = self.send();
+        let accepted = story.history.entries.pop().unwrap().event;
+        story.then(SentToSelf { id }).then(accepted)
+    }
+
+    /// Starts an instance that sends itself a message, and lets its first message fail.
+    fn spin(self) -> Self {
+        self.start().send_to_self().succeed(Step::Start).begin().fail(Step::Message)
     }
 
     fn start(self) -> Self {
@@ -237,6 +249,56 @@ fn the_oracle_rejects_messages_that_are_dropped_without_their_reason_or_too_late
         Story { is_full: true, ..Story::with_timer() }.send().begin().fail(Step::Message);
     let with_timer = with_timer.send().start().fail(Step::Start).keep_failing(1_000);
     with_timer.drop_messages(DropReason::KeptFailing).breaks(Rule::Reason);
+}
+
+#[test]
+fn the_oracle_rejects_an_hour_that_does_not_count_from_the_newest_message() {
+    let fails = |mut story: Story, times| {
+        for _ in 0..times {
+            story = story.pass(10_000).start().fail(Step::Start);
+        }
+        story.drop_messages(DropReason::KeptFailing)
+    };
+    let late = || Story::in_outage().keep_failing(3_590_000);
+    fails(late().send(), 360).assert_valid();
+    fails(late().send(), 1).breaks(Rule::Reason);
+    fails(late().send(), 361).breaks(Rule::OnTime);
+
+    // A message that `start` sends does not count.
+    let own = || late().pass(10_000).start().send_to_self().fail(Step::Start);
+    fails(own(), 0).assert_valid();
+    fails(own(), 1).breaks(Rule::OnTime);
+}
+
+#[test]
+fn the_oracle_rejects_a_wrong_backoff_from_own_messages() {
+    let recovers = |mut story: Story| {
+        story = story.restart();
+        while !story.unread.is_empty() {
+            story = story.handle();
+        }
+        story.stop(StopReason::Requested)
+    };
+    let once = || Story::of(1).send().spin();
+    recovers(once()).assert_valid();
+    recovers(once().pass(50)).breaks(Rule::OnTime);
+
+    let twice = || once().spin();
+    recovers(twice().pass(50)).assert_valid();
+    recovers(twice().pass(40)).breaks(Rule::Backoff);
+    recovers(twice().pass(110)).breaks(Rule::OnTime);
+
+    // It grows, and a message from outside ends it.
+    let long = || twice().pass(100).spin().pass(100).spin().pass(200).spin();
+    recovers(long().pass(400)).assert_valid();
+    recovers(long().pass(190)).breaks(Rule::Backoff);
+    recovers(long().send()).assert_valid();
+    recovers(long().send().pass(200)).breaks(Rule::OnTime);
+
+    // Messages from outside cause none.
+    let refilled = || once().restart().begin().send().fail(Step::Message);
+    recovers(refilled()).assert_valid();
+    recovers(refilled().pass(50)).breaks(Rule::OnTime);
 }
 
 #[test]
