@@ -162,8 +162,10 @@ impl<K: Key, T> Claim<K, T> {
 
     /// Finishes this run, and schedules another after `delay`, with the same item. Its count of attempts starts again.
     ///
-    /// A [rerun](super::PushOptions::rerun) that was pushed during this run takes its place, so no update is lost. A
-    /// [closed](super::Claims::close) queue keeps the next run only for [`drain`](super::Claims::drain).
+    /// A [rerun](super::PushOptions::rerun) that was pushed during this run takes its place, so no update is lost.
+    ///
+    /// Until a rerun replaces it, the item is periodic: after [`remove`](super::Claims::remove) or
+    /// [`close`](super::Claims::close), it is not retried, postponed or repeated.
     /// See [periodic jobs](crate::docs::claims#periodic-jobs).
     ///
     /// # Errors

@@ -64,7 +64,8 @@ impl<T, K> Job<T, K> {
     /// for at least a second, or the backoff if that is shorter. If `max_attempts` is set, the job is retried and buried as any other.
     ///
     /// A [rerun](crate::claims::PushOptions::rerun) that was pushed during this run takes the place of the repeat, so no update
-    /// is lost. See [periodic jobs](crate::docs::claims#periodic-jobs).
+    /// is lost. Once the job is [removed](crate::claims::Claims::remove), it is not retried, postponed or repeated.
+    /// See [periodic jobs](crate::docs::claims#periodic-jobs).
     ///
     /// # Example
     ///
