@@ -143,7 +143,7 @@ impl Run {
         *result = Some(match end {
             End::Succeed => Ok(()),
             // A delay of zero is a plain error.
-            End::Fail if self.job.key() % 2 == 0 => {
+            End::Fail if self.job.key().is_multiple_of(2) => {
                 Err(RetryIn::new(Duration::ZERO, "down").into())
             }
             End::Fail => Err("down".into()),

@@ -512,8 +512,8 @@ impl Model<'_> {
     /// Returns whether a call is certainly in the inbox. One that has not ended may have left it, but not if it begins later.
     fn has_call(&self) -> bool {
         let State { posted, unread, .. } = &self.state;
-        let is_call = |id| posted.contains(id) && !unread.contains(id);
-        let begins = |event| matches!(event, &Event::Began { ref id, .. } if is_call(id));
+        let is_call = |id: &u32| posted.contains(id) && !unread.contains(id);
+        let begins = |event: &Event| matches!(event, Event::Began { id, .. } if is_call(id));
         self.state.has_pending_call() && self.history.events().skip(self.position).any(begins)
     }
 
