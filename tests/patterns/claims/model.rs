@@ -38,8 +38,8 @@ impl Stage {
 pub(crate) struct Item {
     pub(crate) value: u64,
     drops: u32,
-    /// It was repeated, and that run has not failed since.
-    is_repeat: bool,
+    /// It was repeated at least once.
+    is_periodic: bool,
     /// It was removed during a claim.
     pub(crate) is_removed: bool,
     pub(crate) priority: u8,
@@ -109,7 +109,7 @@ impl Model {
         let mut item = Item {
             value,
             drops: 0,
-            is_repeat: false,
+            is_periodic: false,
             is_removed: false,
             priority,
             term,
@@ -164,7 +164,9 @@ impl Model {
         if std::mem::replace(&mut self.is_closed, true) {
             return;
         }
-        let waits = |item: &Item| item.is_repeat && !matches!(item.stage, Stage::Claimed(_));
+        let waits = |item: &Item| {
+            item.is_periodic && !matches!(item.stage, Stage::Claimed(_) | Stage::Buried)
+        };
         let repeats = self.items.iter().filter(|(_, item)| waits(item));
         for key in Vec::from_iter(repeats.map(|(key, _)| *key)) {
             self.next_runs.push((key, self.items.remove(&key).unwrap()));
@@ -296,7 +298,7 @@ impl Model {
         let stage = self.after(delay);
         let item = self.items.get_mut(&key).unwrap();
         (item.stage, item.attempts, item.drops, item.last_error) = (stage, 0, 0, None);
-        item.is_repeat = true;
+        item.is_periodic = true;
         if self.is_closed {
             self.next_runs.push((key, self.items.remove(&key).unwrap()));
         }
@@ -310,9 +312,10 @@ impl Model {
         }
         let stage = self.after(delay);
         let item = self.items.get_mut(&self.claims[claim].key).unwrap();
-        (item.stage, item.drops, item.is_repeat) = (stage, 0, false);
+        (item.stage, item.drops) = (stage, 0);
         item.last_error = Some(reason.into());
         self.start_rerun(claim);
+        self.stop_if_periodic(claim);
         self.claims[claim].ended = Some(Cause::Released);
         true
     }
@@ -341,8 +344,22 @@ impl Model {
             again => again.unwrap_or(Stage::Buried),
         };
         item.drops = 0;
-        item.is_repeat = false;
         self.start_rerun(claim);
+        self.stop_if_periodic(claim);
+    }
+
+    /// Keeps a periodic item from its retry after a removal, or in a closed queue.
+    fn stop_if_periodic(&mut self, claim: usize) {
+        let key = self.claims[claim].key;
+        let item = &self.items[&key];
+        if !item.is_periodic || item.stage == Stage::Buried {
+            return;
+        }
+        if item.is_removed {
+            self.items.remove(&key);
+        } else if self.is_closed && !self.is_drained {
+            self.next_runs.push((key, self.items.remove(&key).unwrap()));
+        }
     }
 
     pub(crate) fn drop_claim(&mut self, claim: usize) {
@@ -360,10 +377,22 @@ impl Model {
 
     /// The claim is over, and the next worker can have the item.
     fn lose(&mut self, claim: usize) {
-        let Claim { key, ended, .. } = self.claims[claim];
+        let Claim { key, worker, ended, .. } = self.claims[claim];
         if self.items.get(&key).is_some_and(|item| item.stage == Stage::Claimed(claim)) {
             let cause = ended.expect("it is over");
+            if cause == Cause::Expired {
+                self.send_to_back(worker);
+            }
             self.count(claim, format!("the worker lost its lease: {cause}"), Some(0));
+        }
+    }
+
+    /// Moves the requests of a worker behind the others, except those for which an item is ready already.
+    fn send_to_back(&mut self, worker: usize) {
+        let served = self.items.values().filter_map(Self::ready_since).count();
+        let line = self.waiting.make_contiguous();
+        if let Some(unserved) = line.get_mut(served..) {
+            unserved.sort_by_key(|(_, other)| *other == worker);
         }
     }
 
@@ -400,15 +429,22 @@ impl Model {
         }
     }
 
-    /// Does what is due by now.
-    pub(crate) fn settle(&mut self) {
-        let (now, step) = (self.now, self.step);
+    /// Makes the items ready whose delays end by `time`.
+    fn end_delays(&mut self, time: u64) {
         for item in self.items.values_mut() {
-            if item.stage.delayed_until().is_some_and(|until| until <= now) {
-                item.stage = Stage::Ready(step);
+            if item.stage.delayed_until().is_some_and(|until| until <= time) {
+                item.stage = Stage::Ready(self.step);
             }
         }
-        for number in 0..self.claims.len() {
+    }
+
+    /// Does what is due by now, in the order of time. That decides which requests are served before their worker's claim expires.
+    pub(crate) fn settle(&mut self) {
+        let now = self.now;
+        let mut numbers = Vec::from_iter(0..self.claims.len());
+        numbers.sort_by_key(|number| self.claims[*number].due);
+        for number in numbers {
+            self.end_delays(self.claims[number].due.min(now));
             let claim = &mut self.claims[number];
             let free_from = claim.limit + claim.term / 8 + 1;
             let is_lost = claim.due <= now && free_from <= now;
@@ -421,8 +457,10 @@ impl Model {
             if is_lost {
                 self.lose(number);
             } else if claim.due <= now {
-                claim.due = free_from;
+                // A second revocation can shorten a long grace unnoticed, so the queue checks every 1.25 terms.
+                claim.due = free_from.min(now + claim.term + claim.term / 4);
             }
         }
+        self.end_delays(now);
     }
 }
