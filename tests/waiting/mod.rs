@@ -14,6 +14,7 @@
 //! - `reports`: reports of waiters and of deadlocks.
 //! - `between`: a lease changes between the request's check of it and the entry in its queue.
 //! - `executors`: the futures under several executors.
+//! - `queue_model`: the list that all owners of waiters share, against a model.
 //! - `simulation`: 45: random schedules against a model.
 
 mod between;
@@ -25,6 +26,7 @@ mod futures;
 mod keys;
 mod order;
 mod pages;
+mod queue_model;
 mod reports;
 mod simulation;
 mod wakers;

@@ -218,7 +218,7 @@ fn hand_overs_are_reported_as_what_ended_the_lease() {
     table.revoke(&1, Revoke::Now).unwrap();
     clock.advance(RECLAIMED + TICK);
     sweep_all(&table, 10);
-    // The last waiter answers the probe, and so keeps its place.
+    // The last waiter answers the roll call, and so keeps its place.
     is_pending(&mut waits[3]);
     clock.advance(RECLAIMED + TICK);
     refusal(table.try_acquire(&1, holder(6), TERM));
@@ -230,7 +230,7 @@ fn hand_overs_are_reported_as_what_ended_the_lease() {
         (0, EndCause::Released, Duration::ZERO),
         (1, EndCause::Revoked, Duration::ZERO),
         (2, EndCause::Expired, RECLAIMED),
-        // It was probed, so its offer was shorter.
+        // It had a roll call to answer, so its offer was shorter.
         (3, EndCause::Expired, LIMIT - TICK),
     ];
     assert_eq!(ended, expected.map(|(n, cause, held)| (Some(ids[n]), cause, Some(held))));

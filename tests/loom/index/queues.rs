@@ -114,9 +114,9 @@ fn a_waiter_leaves_during_a_hand_over() {
     });
 }
 
-/// The first waiter lets its offer lapse. While the sweeper probes the others, the second one collects the key and releases it, and
+/// The first waiter lets its offer lapse. While the sweeper calls the roll of the others, the second one collects the key and releases it, and
 /// the last one is polled. That one keeps its place if it has answered, so only the stalled third is skipped.
-fn probe_against_a_poll_and_a_release(world: World, outcomes: &Outcomes) {
+fn roll_call_against_a_poll_and_a_release(world: World, outcomes: &Outcomes) {
     let lease = world.take(1);
     let [_lapses, mut cid, _stalled, mut eve] =
         ["bob", "cid", "dan", "eve"].map(|name| Task::waiting(&world, name));
@@ -125,7 +125,7 @@ fn probe_against_a_poll_and_a_release(world: World, outcomes: &Outcomes) {
     let worker = world.clone();
     let run = move || {
         let has_worked = cid.run().map(|lease| worker.work(lease.unwrap())).is_some();
-        // A spurious poll, which may come before the probe.
+        // A spurious poll, which may come before the roll call.
         eve.woken.0.store(true, Relaxed);
         assert!(eve.run().is_none());
         (has_worked, cid, eve)
@@ -144,16 +144,16 @@ fn probe_against_a_poll_and_a_release(world: World, outcomes: &Outcomes) {
 }
 
 #[test]
-fn a_probe_against_a_poll_and_a_release() {
+fn a_roll_call_against_a_poll_and_a_release() {
     explore(2, &["released at once", "released later"], |outcomes| {
-        probe_against_a_poll_and_a_release(World::new(), outcomes);
+        roll_call_against_a_poll_and_a_release(World::new(), outcomes);
     });
 }
 
 #[test]
-fn a_probe_in_the_table_against_a_poll_and_a_release() {
+fn a_roll_call_in_the_table_against_a_poll_and_a_release() {
     explore(2, &["released at once", "released later"], |outcomes| {
-        probe_against_a_poll_and_a_release(World::with(|table| table.clone().into()), outcomes);
+        roll_call_against_a_poll_and_a_release(World::with(|table| table.clone().into()), outcomes);
     });
 }
 

@@ -89,7 +89,7 @@ struct Entry {
     eighth: u64,
     deadline: u64,
     is_collected: bool,
-    /// When it is skipped, if it has a probe to answer.
+    /// When it is skipped, if it has a roll call to answer.
     due: Option<u64>,
 }
 
@@ -98,7 +98,7 @@ struct Model {
     now: u64,
     granted: Vec<Entry>,
     queue: VecDeque<Entry>,
-    /// When the queue has begun, probed or had an answer.
+    /// When the queue has begun, called the roll or had an answer.
     active_at: u64,
 }
 
@@ -108,7 +108,8 @@ impl Model {
         while let Some(&first) = self.granted.iter().min_by_key(|it| it.deadline)
             && first.deadline < self.now
         {
-            if !first.is_collected && stalls::may_probe(self.active_at, self.now, 10 * first.eighth)
+            if !first.is_collected
+                && stalls::may_call_roll(self.active_at, self.now, 10 * first.eighth)
             {
                 self.active_at = self.now;
                 for waiter in &mut self.queue {

@@ -32,7 +32,7 @@ pub(crate) struct Wish {
     pub(crate) holder: u64,
     pub(crate) ticks: u64,
     pub(crate) since: u64,
-    /// When it is skipped, if it has a probe to answer.
+    /// When it is skipped, if it has a roll call to answer.
     due: Option<u64>,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct Wish {
 pub(crate) struct Resource {
     pub(crate) lease: Option<Lease>,
     pub(crate) queue: VecDeque<Wish>,
-    /// When the queue has begun, probed or had an answer.
+    /// When the queue has begun, called the roll or had an answer.
     active_at: u64,
 }
 
@@ -138,12 +138,12 @@ impl Model {
         }
     }
 
-    /// Ends a lease that has expired. If its future has not returned it, all waiters are probed first.
+    /// Ends a lease that has expired. If its future has not returned it, all waiters are called first.
     fn expire(&mut self, key: usize) {
         let Resource { lease, queue, active_at } = &mut self.resources[key];
         let place = lease.map(|lease| Place::Granted(key, lease.grant));
         let heir = self.futures.iter().find(|future| Some(future.place) == place);
-        if heir.is_some_and(|heir| stalls::may_probe(*active_at, self.now, heir.ticks)) {
+        if heir.is_some_and(|heir| stalls::may_call_roll(*active_at, self.now, heir.ticks)) {
             *active_at = self.now;
             for wish in queue {
                 self.futures[wish.future].wakes += u64::from(wish.due.is_none());
