@@ -62,11 +62,12 @@ impl<T: ?Sized> Claim<T> {
     pub(super) fn new(
         lease: Lease<Item>,
         holder: Holder<Item>,
+        worker: Arc<str>,
         driver: Arc<Handle>,
         decode: impl FnOnce(&Item) -> Result<Arc<T>, Outcome>,
     ) -> Option<Self> {
         let watch = Arc::new(lease.watch());
-        lease.key().set_watch(&watch);
+        lease.key().set_owner(worker, &watch);
         lease.key().set_outcome(Outcome::Lost(Duration::ZERO, None), None).then_some(())?;
         let item = decode(lease.key()).map_err(|end| lease.key().set_outcome(end, None)).ok()?;
         let hold = Hold { watch, was_panicking: thread::panicking() };

@@ -81,6 +81,8 @@ struct State {
     may_be_finished: bool,
     is_resolved: bool,
     presence: Option<Presence>,
+    /// The name of the claim's worker, whose address identifies that worker.
+    worker: Option<Arc<str>>,
     /// The lease, while the worker has the claim. A strong reference would be a cycle.
     watch: Option<Weak<dyn AnyWatch>>,
     /// Why the lease had ended when the worker dropped the claim.
@@ -224,6 +226,13 @@ impl Item {
         self.state().repeat_if_failed
     }
 
+    /// Returns the worker of a claim that is ending, if it has lost the lease. Later calls return `None`.
+    pub(super) fn take_hung_worker(&self) -> Option<Arc<str>> {
+        let mut state = self.state();
+        let is_lost = state.end.is_some() && matches!(state.outcome, Outcome::Lost(_, None));
+        state.worker.take_if(|_| is_lost)
+    }
+
     /// Returns why the lease was lost. This may call the grantor, so the driver's lock must not be held.
     pub(super) fn cause(&self) -> Option<Cause> {
         let watch = self.state().watch.as_ref().and_then(Weak::upgrade);
@@ -296,11 +305,15 @@ impl Item {
     }
 
     pub(super) fn set_repeat_if_failed(&self, delay: Option<Duration>) {
-        self.state().repeat_if_failed = delay;
+        let mut state = self.state();
+        state.has_asked_for_repeat = true;
+        state.repeat_if_failed = delay;
     }
 
-    pub(super) fn set_watch(&self, watch: &Arc<Watch<Self>>) {
-        self.state().watch = Some(Arc::<Watch<Self>>::downgrade(watch));
+    pub(super) fn set_owner(&self, worker: Arc<str>, watch: &Arc<Watch<Self>>) {
+        let mut state = self.state();
+        state.worker = Some(worker);
+        state.watch = Some(Arc::<Watch<Self>>::downgrade(watch));
     }
 
     pub(super) fn set_cause(&self, cause: Cause) {

@@ -162,7 +162,8 @@ impl<T: ?Sized> Worker<T> {
             self.driver.give_back(item);
             return None;
         };
-        Claim::new(lease, self.holder.clone(), self.driver.clone(), |item| self.decode(item))
+        let driver = self.driver.clone();
+        Claim::new(lease, self.holder.clone(), self.name.clone(), driver, |item| self.decode(item))
     }
 
     /// Decodes an item, or returns how its claim ends instead.

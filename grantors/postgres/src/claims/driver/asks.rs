@@ -228,6 +228,19 @@ impl Asks {
         })
     }
 
+    /// Removes the queued requests of a worker, and wakes them. Each asks again when it is polled, behind all others.
+    pub(super) fn dismiss(&mut self, worker: &Arc<str>) {
+        self.asks.retain(|ticket, ask| {
+            let is_dismissed = Arc::ptr_eq(&ask.wish.worker, worker)
+                && matches!(ask.stage, Stage::Queued | Stage::Probed)
+                && !self.orphans.contains_key(ticket);
+            if is_dismissed {
+                self.woken.extend(ask.waker.take());
+            }
+            !is_dismissed
+        });
+    }
+
     pub(super) fn wake_all(&mut self) {
         self.woken.extend(self.asks.values_mut().filter_map(|ask| ask.waker.take()));
     }
