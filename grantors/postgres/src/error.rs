@@ -16,6 +16,10 @@ pub(crate) const HAS_TLS: bool = cfg!(any(feature = "rustls", feature = "native-
 pub(crate) const POOL_ADVICE: &str = ". Behind a pooler, all server connections of the pool may be busy: give leasehold a \
     pool of its own, such as a second database alias in PgBouncer";
 
+/// Follows the report of a migration that the server has cancelled. Only a wait for a lock makes one last that long.
+const LOCK_ADVICE: &str = ". It has probably waited for a lock, which a running pg_dump, an open transaction that has \
+    read `queue_depths`, or another migration can hold: migrate again after that has ended";
+
 /// Why [`connect`](crate::connect) has no leases to return.
 ///
 /// # Example
@@ -37,7 +41,7 @@ pub enum ConnectError {
         /// The name.
         schema: String,
     },
-    /// There is no answer from the server.
+    /// There is no answer from the server, or a migration has timed out waiting for a lock. A retry may succeed.
     Unreachable {
         /// The address.
         server: String,
@@ -109,6 +113,9 @@ impl fmt::Display for ConnectError {
             Self::Schema { schema } => {
                 write!(f, "invalid schema name {schema:?}: use up to 63 letters, digits and _")
             }
+            Self::Unreachable { server, reason } if reason.ends_with(LOCK_ADVICE) => {
+                write!(f, "PostgreSQL at {server} has stopped the migration: {reason}")
+            }
             Self::Unreachable { server, reason } if reason.ends_with(POOL_ADVICE) => {
                 write!(f, "PostgreSQL at {server} cannot be reached: {reason}")
             }
@@ -163,6 +170,18 @@ impl ConnectError {
             Class::Missing => Self::NotMigrated { schema: schema.into() },
             _ => Self::of_login(error, server),
         }
+    }
+
+    /// Classifies the error of a migration.
+    pub(crate) fn of_migration(
+        error: &tokio_postgres::Error,
+        server: String,
+        schema: &str,
+    ) -> Self {
+        if error.code() == Some(&SqlState::QUERY_CANCELED) {
+            return Self::Unreachable { server, reason: reason(error) + LOCK_ADVICE };
+        }
+        Self::of(error, server, schema)
     }
 
     /// Classifies the error of a login. The driver exposes the kinds of its own errors only as text.

@@ -214,6 +214,10 @@ impl Address {
     /// Makes the tables, unless they are there and have the right version.
     pub(crate) async fn migrate(&self) -> Result<(), ConnectError> {
         let link = Link::new(self.login.clone().run(None).await?, 0, Arc::new(drop));
-        self.answer(migration::TIMEOUT, migration::run(&link.client, &self.schema)).await
+        let limit = migration::RESPONSE_TIMEOUT;
+        let result = timeout(limit, migration::run(&link.client, &self.schema)).await;
+        result.map_err(|_| self.silent(limit))?.map_err(|error| {
+            ConnectError::of_migration(&error, self.login.settings.servers(), self.schema.name())
+        })
     }
 }
