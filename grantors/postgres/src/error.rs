@@ -249,10 +249,9 @@ impl ConnectError {
     }
 
     /// Returns whether a failed reconnect fails the requests that wait. Anything else is an outage: the same settings
-    /// have worked before, and passwords, roles and certificates change while clients run. A restore drops the schema,
-    /// and can be found halfway, with the right version but no `revision()`.
+    /// have worked before, and passwords, roles and certificates change while clients run. A restore drops the schema.
     pub(crate) fn is_final(&self) -> bool {
-        matches!(self, Self::WrongVersion { found, needed, .. } if found != needed)
+        matches!(self, Self::WrongVersion { .. })
     }
 }
 

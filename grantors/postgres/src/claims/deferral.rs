@@ -1,7 +1,7 @@
 //! Leaves the items that do not decode to other workers for a while, and ends a batch when no others are left.
 //!
 //! The database stores when an item first failed to decode, and buries it whichever process meets it last. A process keeps
-//! that time too: it grows the delays, and the stored one restarts whenever a client of revision 12 defers the item.
+//! that time too: it grows the delays, and the stored one restarts whenever another worker drops or postpones the item.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;

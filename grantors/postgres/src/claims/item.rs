@@ -71,6 +71,8 @@ struct State {
     valid_until: Duration,
     is_leased: bool,
     outcome: Outcome,
+    /// The handler has asked for a repeat, so the item is periodic however this run ends.
+    has_asked_for_repeat: bool,
     /// A failure gives this run up, and the item repeats after this delay. That needs the default limit.
     repeat_if_failed: Option<Duration>,
     /// The position of the claim's end among the driver's updates. Once it is set, the outcome is final.
@@ -220,6 +222,10 @@ impl Item {
 
     pub(super) fn outcome(&self) -> Outcome {
         self.state().outcome.clone()
+    }
+
+    pub(super) fn has_asked_for_repeat(&self) -> bool {
+        self.state().has_asked_for_repeat
     }
 
     pub(super) fn repeat_if_failed(&self) -> Option<Duration> {

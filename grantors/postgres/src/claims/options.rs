@@ -110,11 +110,10 @@ impl Push {
                 "the delay is {delay:?}, and the limit is 1000 years"
             )));
         }
-        // The last argument is named, so that `stored_limit` does not take this for a client of revision 12.
         let sql = if rerun {
-            "SELECT CASE WHEN {schema}.rerun($1, $2, $3, $4 * interval '1 microsecond', $5, max_attempts => $6) THEN text 'pushed' END"
+            "SELECT CASE WHEN {schema}.rerun($1, $2, $3, $4 * interval '1 microsecond', $5, $6) THEN text 'pushed' END"
         } else {
-            "SELECT {schema}.try_push($1, $2, $3, $4 * interval '1 microsecond', $5, max_attempts => $6)"
+            "SELECT {schema}.try_push($1, $2, $3, $4 * interval '1 microsecond', $5, $6)"
         };
         let max_attempts = max_attempts.map(|it| i32::try_from(it.max(1)).unwrap_or(i32::MAX));
         Ok(Self {

@@ -49,7 +49,9 @@ impl<T: ?Sized> Worker<T> {
         decode: Decode<T>,
         deferral: Arc<Deferral>,
     ) -> Self {
-        let (name, reporter) = (holder.name().replace('\0', " ").into(), Reporter::default());
+        // PostgreSQL cannot store NUL, and U+0001 marks the holder of a periodic item.
+        let name = holder.name().replace(['\0', '\u{1}'], " ").into();
+        let reporter = Reporter::default();
         let own_loop = Some(WorkerLoop::default());
         Self { name, holder, driver, decode, deferral, reporter, own_loop }
     }

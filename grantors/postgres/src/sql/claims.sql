@@ -109,10 +109,12 @@ $leasehold$;
 --
 -- While the database is read-only for its users, `retry` means `return`.
 --
--- `times` has one `time` for each update. If any update needs more, one `old_place` and then one `bound` for each follow:
+-- `times` has one `time` for each update. If any update needs more, an `old_place`, a `bound` and a `repeats` for each
+-- follow, one kind after the other:
 --
 --   * `postpone` and `defer` need the `old_place`, by which the item keeps its age. `return` may have one;
---   * `retry` and `lose` with a `bound` give up the run of an item with the default limit. It repeats after that time.
+--   * `retry` and `lose` with a `bound` give up the run of an item with the default limit. It repeats after that time;
+--   * an end whose `repeats` is not NULL makes its item periodic, as `repeat` does. Its handler has asked for a repeat.
 --
 -- Returns only the exceptions, by their position: 'buried'; 'postponed' or 'repeated', if the item's limit allowed that;
 -- 'over', if the claim had ended; 'busy', if its row is locked.
@@ -122,6 +124,7 @@ DECLARE
     places tid[];
     old_place bigint;
     bound bigint;
+    repeats bigint[];
     resolved record;
 BEGIN
     -- FOR UPDATE conflicts with the lock of `guard`, so what a worker writes under its claim is committed before the next
@@ -174,6 +177,7 @@ BEGIN
                 RETURN NEXT;
             END IF;
         END LOOP;
+        repeats := times[3 * cardinality(ids) + 1:];
         times := times[:cardinality(ids)];
     END IF;
     IF 'retry' = ANY (kinds) THEN
@@ -188,7 +192,13 @@ BEGIN
             UPDATE {schema}.item i SET
                 claim = CASE WHEN m.kind = 'renew' THEN i.claim END,
                 attempts = CASE WHEN m.kind = 'repeat' THEN 0 ELSE i.attempts - (m.kind IN ('restore', 'return'))::int END,
-                holder = CASE WHEN m.kind <> 'repeat' THEN i.holder END,
+                holder = CASE
+                    WHEN m.kind = 'repeat' THEN NULL
+                    WHEN m.repeats IS NULL AND NOT {schema}.is_periodic(i.holder, i.token) THEN i.holder
+                    -- The item is periodic. Each failure and each postponement has an error, and ends its run.
+                    WHEN m.error IS NOT NULL THEN NULL
+                    ELSE chr(1) || ltrim(i.holder, chr(1))
+                END,
                 last_error = coalesce({schema}.storable(m.error), CASE WHEN m.kind <> 'repeat' THEN i.last_error END),
                 due = CASE
                     WHEN m.kind = 'renew' THEN greatest(i.due, clock_timestamp() + m.us * interval '1 microsecond')
@@ -200,7 +210,7 @@ BEGIN
                         ) THEN 'infinity'
                     ELSE clock_timestamp() + m.us * interval '1 microsecond'
                 END
-                FROM unnest(places, kinds, times, errors) WITH ORDINALITY AS m (place, kind, us, error, n)
+                FROM unnest(places, kinds, times, repeats, errors) WITH ORDINALITY AS m (place, kind, us, repeats, error, n)
                 WHERE i.ctid = m.place AND m.kind <> 'finish'
                 RETURNING m.n, i.due
         ) SELECT 'buried', u.n::int FROM updated u WHERE u.due = 'infinity';
@@ -211,7 +221,6 @@ $leasehold$;
 -- Claims ready items for several requests, in order: up to `sizes[n]` for the worker `holders[n]`.
 --
 -- The id of a claim is `prefix` (22 hex digits), a counter (4) and a mark (6): batched, isolated or none.
--- `ids` is unused. Dropping it would fail the statements that run while a migration commits.
 --
 -- A *suspect* is an item that may have killed its process: its claim has lapsed for the second time in a row, or before
 -- its last attempt. A client gets suspects only by asking with `sizes` '{0}'. That claims one item, and marks the claim
@@ -224,7 +233,7 @@ $leasehold$;
 --   'suspect' if a suspect was left out;
 --   'waits'   if no ready item is left, with the time until the next one is due.
 CREATE OR REPLACE FUNCTION {schema}.take_items(
-    of_space text, holders bytea[], sizes int[], prefix text, ids uuid[], promise interval, budget bigint
+    of_space text, holders bytea[], sizes int[], prefix text, promise interval, budget bigint
 ) RETURNS TABLE (
     answer text, number int, time_us bigint, id uuid, new_token bigint, attempt int, bytes bigint,
     of_key text, of_item text, error text
@@ -247,8 +256,8 @@ DECLARE
                     THEN 'the key or the item cannot be converted to UTF-8'
             END AS fault
         FROM {schema}.item i WHERE i.space = of_space AND i.priority = level AND i.due <= at
-            -- An item with a follow-up was replaced, and a removal stops a repeat. The first condition is evaluated once,
-            -- and usually spares the lookups.
+            -- An item with a follow-up was replaced, and a removal stops a periodic one. The first condition is evaluated
+            -- once, and usually spares the lookups.
             AND (NOT EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = of_space)
                 OR (SELECT f.due = 'infinity' AND (i.holder IS NOT NULL OR i.token IS NULL)
                     FROM {schema}.follow_up f WHERE f.space = of_space AND f.key = i.key) IS NOT FALSE)
@@ -354,7 +363,8 @@ BEGIN
                 END
             )::uuid,
             last_error = CASE WHEN i.claim IS NULL THEN i.last_error ELSE {schema}.lost(i.holder) END,
-            holder = names[c.n], token = {schema}.next_token(i.token), attempts = i.attempts + 1,
+            holder = {schema}.next_holder(names[c.n], i.holder, i.token),
+            token = {schema}.next_token(i.token), attempts = i.attempts + 1,
             due = clock_timestamp() + promise
             FROM unnest(places, requests, dues, deferred) WITH ORDINALITY AS c (place, n, due, size, counter)
             WHERE i.ctid = c.place AND {item_has_key}
@@ -426,7 +436,8 @@ BEGIN
     RETURN QUERY UPDATE {schema}.item i SET
         claim = (prefix || lpad(to_hex(counter), 4, '0')
             || CASE WHEN sizes[width_bucket(counter, firsts)] > 1 THEN 'ba7c4d' ELSE '000000' END)::uuid,
-        holder = names[width_bucket(counter, firsts)], attempts = 1, due = clock_timestamp() + promise,
+        holder = {schema}.next_holder(names[width_bucket(counter, firsts)], i.holder, i.token),
+        attempts = 1, due = clock_timestamp() + promise,
         -- The checks of `next_token`, without the cost of a call.
         token = CASE
             WHEN nextval('{schema}.token') > greatest(i.token, date_part('epoch', clock_timestamp()) * 1000000 - 10000)
@@ -504,7 +515,7 @@ BEGIN
     END IF;
     IF NOT is_served THEN
         FOR answer, number, time_us, id, new_token, attempt, bytes, of_key, of_item, error IN
-            SELECT * FROM {schema}.take_items(of_space, holders, sizes, prefix, NULL, promise, budget)
+            SELECT * FROM {schema}.take_items(of_space, holders, sizes, prefix, promise, budget)
         LOOP
             is_drained := is_drained OR answer = 'waits';
             RETURN NEXT;

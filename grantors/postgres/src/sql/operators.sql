@@ -54,8 +54,7 @@ BEGIN
         UPDATE {schema}.lease l SET grace = l.grace
             WHERE l.key = revoke_lease.key COLLATE "C" AND l.space = name_space COLLATE "C"
                 AND l.id IS NOT NULL AND l.expires > clock_timestamp()
-                AND (l.grace IS NULL OR revoke_lease.grace < l.grace OR clock_timestamp() + revoke_lease.grace < l.grace_ends
-                    OR l.grace >= interval '0' AND l.expires > l.grace_ends + interval '10 s')
+                AND (l.grace IS NULL OR revoke_lease.grace < l.grace OR clock_timestamp() + revoke_lease.grace < l.grace_ends)
             RETURNING l.* INTO live;
         IF NOT FOUND THEN
             RAISE SQLSTATE 'LH000';
@@ -66,10 +65,6 @@ BEGIN
     -- Outside the block, because a subtransaction that notifies keeps 8 kB until the transaction ends.
     IF FOUND THEN
         PERFORM {schema}.revoke(name_space COLLATE "C", key, live.token, grace);
-        -- A client before revision 7 has reserved the key for its whole grace, and shows no sign of life. Only an operator
-        -- may cut that short. The holder was just notified, and keeps its margin, which is what `expires` had to spare.
-        UPDATE {schema}.lease l SET expires = l.grace_ends + least(live.expires - live.grace_ends, interval '10 s')
-            WHERE l.key = live.key AND l.space = live.space AND l.grace >= interval '0' AND l.grace_ends IS NOT NULL;
         RETURN true;
     END IF;
     RETURN EXISTS (

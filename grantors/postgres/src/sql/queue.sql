@@ -26,7 +26,7 @@ CREATE TABLE IF NOT EXISTS {schema}.item (
     max_attempts int NOT NULL,
     last_error text,
     claim uuid,
-    -- Of the last claim. An item that waits for a repeat has a token, but no holder.
+    -- Of the last claim. A periodic item whose run has ended has a token, but no holder: see `is_periodic`.
     token bigint,
     holder text,
     PRIMARY KEY (key, space)
@@ -43,9 +43,9 @@ CREATE TABLE IF NOT EXISTS {schema}.idle (
 -- Whoever reads the queue next does that (`settle`), so a push never has to synchronize with the end of a claim.
 -- `settle` may have to skip one, so no item with a follow-up is ever claimed.
 --
--- A row that is due at infinity is a *removal*: `remove` has met the item while it was claimed. The item is retried as
--- usual, but deleted instead of its next repeat. It is stored here because every push of its key reads this table, and
--- cancels it.
+-- A row that is due at infinity is a *removal*: `remove` has met the item while it was claimed. It deletes the item
+-- once that is periodic and its run has ended. Any other item is retried as usual. A removal is stored here
+-- because every push of its key reads this table, and cancels it.
 CREATE TABLE IF NOT EXISTS {schema}.follow_up (
     space text COLLATE "C" NOT NULL,
     key text COLLATE "C" NOT NULL,
@@ -57,7 +57,7 @@ CREATE TABLE IF NOT EXISTS {schema}.follow_up (
 );
 
 -- Removals whose place in `follow_up` is taken by a rerun. Each takes that place when the rerun is promoted. `due` is the
--- rerun's, so a later rerun cancels the removal. `remove` must not lock the rerun, or an open transaction would delay it.
+-- rerun's, so a later rerun cancels the removal. Whoever adds or cancels one locks the rerun first, as `promote` does.
 CREATE TABLE IF NOT EXISTS {schema}.pending_removal (
     space text COLLATE "C" NOT NULL,
     key text COLLATE "C" NOT NULL,
@@ -112,6 +112,20 @@ BEGIN
     END IF;
 END
 $leasehold$;
+
+-- Returns whether an item is periodic, which it is from its first request for a repeat until a rerun replaces it.
+--
+-- The holder shows that, as adding a column would block the table:
+--
+--   holder             | the last run of the periodic item
+--   NULL, with a token | has ended in a repeat, a failure or a postponement. A removal applies only to such an item
+--   U+0001 and a name  | is going on, was given back, or was lost in a crash. No worker's name has that character
+CREATE OR REPLACE FUNCTION {schema}.is_periodic(holder text, token bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS
+    $leasehold$ SELECT coalesce(starts_with(holder COLLATE "C", chr(1)), token IS NOT NULL) $leasehold$;
+
+-- Returns the holder to store when `worker` claims an item that has this holder and token.
+CREATE OR REPLACE FUNCTION {schema}.next_holder(worker text, holder text, token bigint) RETURNS text LANGUAGE sql IMMUTABLE AS
+    $leasehold$ SELECT CASE WHEN {schema}.is_periodic(holder, token) THEN chr(1) ELSE '' END || worker $leasehold$;
 
 -- Has a worker that waits look for an item. If it finds one, it wakes the next worker. So this only reads, and a
 -- transaction of a user that pushes an item blocks no other one. The newest promise is that of a worker that is alive.
@@ -183,26 +197,20 @@ $leasehold$;
 
 -- Returns the `max_attempts` to store for a push. NULL asks for the default.
 --
--- The default is stored as 20, which earlier revisions have used for it, so that a migration changes no row. A client of
--- revision 12 also asks for it with 20. Only the text of its statement tells it from a caller who means that number.
-CREATE OR REPLACE FUNCTION {schema}.stored_limit(max_attempts int) RETURNS int LANGUAGE sql AS $leasehold$
-    SELECT CASE
-        WHEN max_attempts IS NULL THEN 20
-        WHEN max_attempts <> 20 THEN max_attempts
-        WHEN strpos(current_query(), '($1, $2, $3, $4 * interval ''1 microsecond'', $5, $6)') > 0 THEN 20
-        ELSE -20
-    END
-$leasehold$;
+-- The default is stored as 20, which earlier revisions have used for it, so that a migration changes no row.
+CREATE OR REPLACE FUNCTION {schema}.stored_limit(max_attempts int) RETURNS int LANGUAGE sql AS
+    $leasehold$ SELECT CASE max_attempts WHEN 20 THEN -20 ELSE coalesce(max_attempts, 20) END $leasehold$;
 
 -- Cancels the removal of a key that is pushed again, and has a follow-up that is due at `of_due`. Returns whether that
 -- was the removal itself, and not a rerun.
 CREATE OR REPLACE FUNCTION {schema}.cancel_removal(queue text, of_key text, of_due timestamptz) RETURNS boolean
 LANGUAGE plpgsql AS $leasehold$
 BEGIN
-    DELETE FROM {schema}.pending_removal r WHERE r.space = queue AND r.key = of_key AND r.due = of_due;
+    PERFORM FROM {schema}.pending_removal r WHERE r.space = queue AND r.key = of_key AND r.due = of_due;
     IF FOUND THEN
         -- `promote` sees that row until this commits. Make it skip the rerun, or wait for the removal that it leaves.
         PERFORM FROM {schema}.follow_up f WHERE f.space = queue AND f.key = of_key FOR UPDATE;
+        DELETE FROM {schema}.pending_removal r WHERE r.space = queue AND r.key = of_key AND r.due = of_due;
     END IF;
     DELETE FROM {schema}.follow_up f WHERE f.space = queue AND f.key = of_key AND f.due = 'infinity';
     RETURN of_due = 'infinity';
@@ -275,14 +283,15 @@ BEGIN
 END
 $leasehold$;
 
--- Deletes an item that waits for a repeat, and its removal. If the item is gone or buried, deletes only the removal.
--- The caller has locked the removal.
+-- Deletes a periodic item that waits for another run, and its removal. If the item is gone or buried, deletes only the
+-- removal. The caller has locked the removal.
 CREATE OR REPLACE FUNCTION {schema}.apply_removal(queue text, of_key text) RETURNS void LANGUAGE plpgsql AS $leasehold$
 BEGIN
     -- No worker claims such an item, so this locks no row of theirs.
     DELETE FROM {schema}.item i WHERE i.ctid = (
         SELECT o.ctid FROM {schema}.item o
-            WHERE o.key = ANY (ARRAY[of_key]) AND o.space = queue AND o.holder IS NULL AND o.token IS NOT NULL
+            WHERE o.key = ANY (ARRAY[of_key]) AND o.space = queue
+                AND o.holder IS NULL AND o.token IS NOT NULL AND o.due < 'infinity'
             ORDER BY o.key FOR UPDATE SKIP LOCKED);
     -- During a restore, an item that is missing may only be late.
     DELETE FROM {schema}.follow_up f WHERE f.space = queue AND f.key = of_key AND {item_has_key} AND (
@@ -478,8 +487,9 @@ END
 $leasehold$;
 
 -- Returns the error of an attempt whose worker has crashed, or could not reach the database.
+-- It leaves out the mark of `next_holder`.
 CREATE OR REPLACE FUNCTION {schema}.lost(worker text) RETURNS text LANGUAGE sql IMMUTABLE AS
-    $leasehold$ SELECT 'no message from ' || worker || ' for too long' $leasehold$;
+    $leasehold$ SELECT 'no message from ' || ltrim(worker, chr(1)) || ' for too long' $leasehold$;
 
 -- Returns the least (`fill` '0') or the greatest ('f') id that a claim of the same process can have.
 CREATE OR REPLACE FUNCTION {schema}.process_bound(claim uuid, fill text) RETURNS uuid LANGUAGE sql IMMUTABLE AS
@@ -488,8 +498,8 @@ CREATE OR REPLACE FUNCTION {schema}.process_bound(claim uuid, fill text) RETURNS
 -- Returns whether the loss of a claim may be another item's fault, so that it must not bury its own. That is so if
 --
 --   * it was delivered together with others. `take_items` marks the ids of those; or
---   * it has lapsed, and its process died with other claims. This is only for clients that isolate suspects, whose ids
---     have the first bit set. The item then gets one isolated attempt, whose id has a mark of its own.
+--   * it has lapsed, and its process died with other claims. The item then gets one isolated attempt, whose id has a
+--     mark of its own.
 --
 -- It runs as the owner, so that a role which may only read `queue_depths` can call it.
 CREATE OR REPLACE FUNCTION {schema}.is_batched(claim uuid) RETURNS boolean
@@ -500,10 +510,10 @@ DECLARE
     high uuid := {schema}.process_bound(id, 'f');
     outlived timestamptz;
 BEGIN
-    IF id::text !~ '^[89a-f].*000000$' THEN
+    IF right(id::text, 6) <> '000000' THEN
         RETURN right(id::text, 6) = 'ba7c4d';
     END IF;
-    -- The rest of the first byte is the logarithm of the promise. A claim that lasts so much longer was renewed by a process
+    -- The first byte is 128 plus the logarithm of the promise. A claim that lasts so much longer was renewed by a process
     -- that was still alive.
     SELECT i.due + 2 ^ least(get_byte(uuid_send(id), 0) - 128, 45) * interval '1 millisecond' INTO outlived
         FROM {schema}.item i WHERE i.claim = id AND i.due <= clock_timestamp();
@@ -655,7 +665,16 @@ BEGIN
         IF is_claimed AND follow_up_due IS NULL THEN
             INSERT INTO {schema}.follow_up (space, key, item, priority, due, max_attempts)
                 VALUES (queue, of_key, '', 0, 'infinity', 0) ON CONFLICT (space, key) DO NOTHING;
+            -- A rerun or another removal was added meanwhile.
+            CONTINUE WHEN NOT FOUND;
         ELSIF is_claimed AND follow_up_due < 'infinity' THEN
+            -- Keep `promote` off the rerun until it can see the removal. An update also fails a `promote` whose snapshot
+            -- is older than the removal, which a mere lock would not.
+            UPDATE {schema}.follow_up f SET due = f.due
+                WHERE f.space = queue COLLATE "C" AND f.key = of_key COLLATE "C" AND f.due < 'infinity'
+                RETURNING f.due INTO follow_up_due;
+            -- The rerun was promoted or removed meanwhile.
+            CONTINUE WHEN NOT FOUND;
             INSERT INTO {schema}.pending_removal VALUES (queue, of_key, follow_up_due) ON CONFLICT (space, key, due) DO NOTHING;
         END IF;
         -- Go on while there is an item that no worker has, or only a follow-up.

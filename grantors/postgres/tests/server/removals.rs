@@ -1,4 +1,4 @@
-//! `remove` and `unbury` of a job with a deferred rerun, while other transactions have the job or its follow-up locked.
+//! `remove` and `unbury` of a periodic job or one with a deferred rerun, while other transactions have its rows locked.
 
 use crate::session::{HOLDER, ISOLATION_LEVELS, Session, WAITER};
 
@@ -85,21 +85,108 @@ async fn remove_waits_for_a_follow_up_without_locking_its_job() {
     }
 }
 
+/// Runs the rerun that `defer` has left, and asks for a repeat. Checks that none follows.
+async fn runs_once(worker: &Session, case: &str) {
+    worker.run(&format!("SELECT take({WAITER})")).await;
+    let claimed = worker.get("SELECT item FROM item WHERE claim IS NOT NULL").await;
+    assert_eq!(claimed, "second", "{case}");
+    worker.run(&format!("SELECT report('repeat', {WAITER})")).await;
+    assert_eq!(worker.get(LEFT).await, "0", "{case}");
+}
+
 #[tokio::test]
-async fn remove_of_a_claimed_job_neither_awaits_nor_delays_its_rerun() {
+async fn an_open_removal_stops_a_rerun_whose_turn_comes_meanwhile() {
     let [user, worker] = Session::open("removing_claimed").await;
     for level in ISOLATION_LEVELS {
         defer(&worker).await;
-        worker.run("BEGIN; SELECT rerun('', 'k', 'third')").await;
-        assert_eq!(remove(&user, level).await, "nothing", "{level}");
-        worker.run("ROLLBACK").await;
-
         user.run(&format!("BEGIN ISOLATION LEVEL {level}; SELECT remove('', 'k')")).await;
-        worker.run(&format!("SELECT report('retry', {HOLDER}); SELECT take({WAITER})")).await;
-        let claimed = worker.get("SELECT item FROM item WHERE claim IS NOT NULL").await;
-        assert_eq!(claimed, "second", "{level}");
+        // The worker does not wait for the transaction.
+        for kind in ["renew", "repeat"] {
+            let answer = worker.get(&format!("SELECT report('{kind}', {HOLDER})")).await;
+            assert_eq!(answer, "applied", "{level}");
+        }
         user.run("COMMIT").await;
+        runs_once(&worker, level).await;
     }
+}
+
+#[tokio::test]
+async fn remove_takes_a_rerun_that_is_being_promoted() {
+    let [user, worker] = Session::open("removing_promoted").await;
+    for level in ISOLATION_LEVELS {
+        defer(&worker).await;
+        worker.run(&format!("BEGIN; SELECT report('repeat', {HOLDER})")).await;
+        let removed = worker.run_once_awaited("COMMIT", remove(&user, level)).await;
+        assert_eq!((&*removed, &*user.get(LEFT).await), ("second", "0"), "{level}");
+    }
+}
+
+#[tokio::test]
+async fn a_removal_holds_if_a_second_rerun_is_rolled_back() {
+    let [user, worker] = Session::open("removing_rolled_back").await;
+    for level in ISOLATION_LEVELS {
+        defer(&worker).await;
+        worker.run("BEGIN; SELECT rerun('', 'k', 'third')").await;
+        let removed = worker.run_once_awaited("ROLLBACK", remove(&user, level)).await;
+        assert_eq!(removed, "nothing", "{level}");
+        worker.run(&format!("SELECT report('repeat', {HOLDER})")).await;
+        runs_once(&worker, level).await;
+    }
+}
+
+#[tokio::test]
+async fn a_removal_applies_to_a_rerun_that_it_has_waited_for() {
+    let [user, worker] = Session::open("removing_awaited").await;
+    for level in ISOLATION_LEVELS {
+        worker.run(&format!("SELECT push('', 'k', 'first'), take({HOLDER})")).await;
+        worker.run("BEGIN; SELECT rerun('', 'k', 'second')").await;
+        let removed = worker.run_once_awaited("COMMIT", remove(&user, level)).await;
+        assert_eq!(removed, "nothing", "{level}");
+        worker.run(&format!("SELECT report('repeat', {HOLDER})")).await;
+        runs_once(&worker, level).await;
+    }
+}
+
+#[tokio::test]
+async fn a_snapshot_from_before_a_removal_cannot_promote_its_rerun() {
+    let [user, worker, reader] = Session::open("removing_unseen").await;
+    defer(&worker).await;
+    user.run("BEGIN; SELECT remove('', 'k')").await;
+    worker.run(&format!("SELECT report('repeat', {HOLDER})")).await;
+    reader.run("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT").await;
+    user.run("COMMIT").await;
+    let error = reader.0.batch_execute("SELECT figures('')").await.unwrap_err();
+    assert_eq!(error.code().unwrap().code(), "40001");
+    runs_once(&worker, "").await;
+}
+
+#[tokio::test]
+async fn a_periodic_job_that_is_put_off_beside_an_open_removal_does_not_run_again() {
+    let [user, worker] = Session::open("removing_put_off").await;
+    for kind in ["postpone", "retry", "lose", "return"] {
+        worker.run(&format!("SELECT push('', 'k', ''), take({HOLDER})")).await;
+        worker.run(&format!("SELECT report('repeat', {HOLDER}); SELECT take({HOLDER})")).await;
+        user.run("BEGIN; SELECT remove('', 'k')").await;
+        let old_place = if kind == "postpone" { "1" } else { "NULL" };
+        let end = format!("report('{kind}', {HOLDER}, old_place => {old_place}, error => 'down')");
+        worker.run(&format!("SELECT {end}")).await;
+        user.run("COMMIT").await;
+        assert_eq!(worker.get(&format!("SELECT take({WAITER})")).await, "", "{kind}");
+        assert_eq!(worker.get(LEFT).await, "0", "{kind}");
+    }
+}
+
+#[tokio::test]
+async fn a_job_stays_periodic_after_a_crash_whose_error_names_the_worker() {
+    let [session] = Session::open("removing_crashed").await;
+    session.run(&format!("SELECT push('', 'k', ''), take({HOLDER})")).await;
+    session.run(&format!("SELECT report('repeat', {HOLDER}); SELECT take({HOLDER})")).await;
+    session.run(&format!("UPDATE item SET due = now(); SELECT take({WAITER})")).await;
+    let error = session.get("SELECT last_error FROM item").await;
+    assert_eq!(error, "no message from bob for too long");
+    session.run("SELECT remove('', 'k')").await;
+    session.run(&format!("SELECT report('retry', {WAITER}, error => 'down')")).await;
+    assert_eq!(session.get(LEFT).await, "0");
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::logged;
 use crate::rolling::old_schema;
 use crate::session::Session;
-use crate::support::{DEADLINE, LONG, client, eventually, program, run, server, until};
+use crate::support::{BLOCKED, DEADLINE, LONG, client, eventually, program, run, server, until};
 
 /// Slows each step of a restore down. Before it creates the schema, it also waits for the advisory lock 1.
 const PAUSES: &str =
@@ -62,6 +62,78 @@ async fn a_program_that_keeps_restarting_does_not_spoil_a_restore() {
     assert_eq!(admin.get(dumped).await, "1001");
     let error = during_pause.unwrap_err().to_string();
     assert!(error.contains("pg_restore"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_readme_restores_a_plain_dump_beside_a_program_that_starts() {
+    let url = server().database("restored_plain", "").await;
+    let admin = Session(client(&url).await);
+    admin.run(&sql("leasehold")).await;
+    admin.run("SELECT leasehold.push('', n::text, 'dumped') FROM generate_series(0, 1000) n").await;
+    let file = server().folder().join("restored_plain.sql");
+    run(Command::new(program("pg_dump")).args(["-n", "leasehold", "-d", &url, "-f"]).arg(&file));
+    // The restore pauses while its schema is empty, as it does for a CREATE EXTENSION.
+    let pause = "DROP SCHEMA leasehold CASCADE;
+        CREATE FUNCTION public.pause() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN
+            PERFORM pg_advisory_xact_lock(1) WHERE current_setting('application_name') = 'psql';
+        END $$;
+        CREATE EVENT TRIGGER pause ON ddl_command_start WHEN TAG IN ('CREATE FUNCTION') EXECUTE FUNCTION public.pause();
+        SELECT pg_advisory_lock(1)";
+    admin.run(pause).await;
+
+    let mut commands = include_str!("../../README.md").split('`');
+    let options = commands.find_map(|it| it.strip_prefix("psql -")).map(|it| format!("-{it}"));
+    let mut restore = Command::new(program("psql"));
+    restore.args(options.iter().flat_map(|it| it.split(' ')));
+    restore.args(["-X", "-d", &url.replace("?application_name=tests", ""), "-f"]).arg(file);
+    let restore = spawn_blocking(move || run(&mut restore));
+    until(&admin.0, BLOCKED).await;
+    let start = tokio::spawn(async move {
+        let jobs = connect(&url).migrate().claims().await.ok()?;
+        jobs.push("0", "new").await.ok()
+    });
+    let has_tried = async || start.is_finished() || admin.column(BLOCKED).await.len() == 2;
+    eventually("the program has pushed, or waits", has_tried).await;
+    admin.run("SELECT pg_advisory_unlock(1)").await;
+    restore.await.unwrap();
+    start.await.unwrap();
+    let dumped = "SELECT count(*) FROM leasehold.item WHERE item = 'dumped'";
+    assert_eq!(admin.get(dumped).await, "1001");
+}
+
+#[tokio::test]
+async fn a_current_schema_can_be_migrated_beside_the_restore_of_another() {
+    let url = server().database("beside_restore", "").await;
+    let admin = Session(client(&url).await);
+    admin.run(&sql("leasehold")).await;
+    let _restore = client(&url.replace("=tests", "=pg_restore")).await;
+    // The schema may be the restore's own, so the script must write nothing.
+    let versions = "SELECT xmin FROM pg_proc WHERE pronamespace = 'leasehold'::regnamespace";
+    let before = admin.column(versions).await;
+    admin.run(&sql("leasehold")).await;
+    connect(&url).migrate().await.unwrap();
+    assert_eq!(admin.column(versions).await, before);
+
+    let refused = admin.0.batch_execute(&sql("missing")).await.unwrap_err();
+    assert_eq!(refused.code().unwrap().code(), "LH004");
+}
+
+#[tokio::test]
+async fn a_schema_that_has_lost_its_tables_is_refused_until_it_is_dropped() {
+    let url = server().database("without_tables", "").await;
+    let admin = Session(client(&url).await);
+    admin.run(&sql("leasehold")).await;
+    let tables = "SELECT string_agg('leasehold.' || tablename, ', ') FROM pg_tables WHERE schemaname = 'leasehold'";
+    admin.run(&format!("DROP TABLE {} CASCADE", admin.get(tables).await)).await;
+
+    let advice = r#"DROP SCHEMA "leasehold" CASCADE"#;
+    let of_migrate = connect(&url).migrate().await.unwrap_err().to_string();
+    let of_script = admin.0.batch_execute(&sql("leasehold")).await.unwrap_err();
+    for error in [&of_migrate, of_script.as_db_error().unwrap().message()] {
+        assert!(error.contains("is incomplete") && error.contains(advice), "{error}");
+    }
+    admin.run(advice).await;
+    connect(&url).migrate().claims().await.unwrap().push("a", "").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -118,8 +190,7 @@ async fn migrate_leaves_half_a_schema_alone() {
         CREATE FUNCTION leasehold.advance_tokens(past_rows boolean) RETURNS void LANGUAGE sql AS ''";
     for half in [
         first_function.to_owned(),
-        sql("leasehold")
-            + "DROP FUNCTION leasehold.revision, leasehold.version; DROP TABLE leasehold.item CASCADE",
+        sql("leasehold") + "DROP FUNCTION leasehold.revision; DROP TABLE leasehold.item CASCADE",
         old_schema(12) + "DROP TABLE leasehold.follow_up",
         old_schema(12) + "ALTER TABLE leasehold.item DROP CONSTRAINT item_pkey",
     ] {

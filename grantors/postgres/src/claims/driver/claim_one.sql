@@ -10,8 +10,8 @@ WITH c AS MATERIALIZED (
         ORDER BY o.due LIMIT 1 FOR UPDATE SKIP LOCKED
 )
 UPDATE {schema}.item i SET
-    claim = $3::text::uuid, holder = convert_from($4, 'UTF8'), attempts = 1, token = {schema}.next_token(i.token),
-    due = clock_timestamp() + $5::bigint * interval '1 microsecond'
+    claim = $3::text::uuid, holder = {schema}.next_holder(convert_from($4, 'UTF8'), i.holder, i.token),
+    attempts = 1, token = {schema}.next_token(i.token), due = clock_timestamp() + $5::bigint * interval '1 microsecond'
     FROM c WHERE i.ctid = c.place AND i.attempts = 0 AND getdatabaseencoding() = 'UTF8' AND {item_has_key}
         AND octet_length(i.key) + octet_length(i.item) + coalesce(octet_length(i.last_error), 0) <= $6::bigint
         AND NOT EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = $1) AND pg_try_advisory_xact_lock($2::bigint)

@@ -208,7 +208,7 @@ async fn the_fast_path_claims_what_the_general_path_claims_or_nothing() {
             fast_runs += 1;
             assert_eq!(
                 fast,
-                run(format!("take_items({asks}, NULL, '1 hour', {budget})")).await,
+                run(format!("take_items({asks}, '1 hour', {budget})")).await,
                 "case {case}"
             );
         }

@@ -14,6 +14,7 @@ mod outages;
 mod payloads;
 mod postgres;
 mod program;
+mod removals;
 mod repeats;
 mod reports;
 mod secrets;

@@ -40,6 +40,20 @@ async fn a_limit_of_twenty_is_not_the_default() {
     assert_eq!(jobs.stats().await.unwrap().buried, 4);
 }
 
+/// A search of that text for each push would take quadratic time in a statement with thousands of literal pushes.
+#[tokio::test]
+async fn a_push_does_not_read_the_text_of_its_statement() {
+    let [session] = Session::open("literal_pushes").await;
+    let trap = "CREATE FUNCTION public.current_query() RETURNS text LANGUAGE plpgsql
+            AS $$ BEGIN RAISE 'the statement was read'; END $$;
+        SET search_path = leasehold, public, pg_catalog";
+    session.run(trap).await;
+    session
+        .run("SELECT push('', 'a', '', max_attempts => 20), rerun('', 'b', '', '0', 0, 20)")
+        .await;
+    assert_eq!(session.column("SELECT max_attempts FROM item").await, ["-20"; 2]);
+}
+
 #[tokio::test]
 async fn a_crash_buries_a_job_with_a_limit_of_twenty_only_in_its_last_attempt() {
     let [session] = Session::open("crashing_twenty").await;
@@ -189,7 +203,9 @@ async fn a_job_that_succeeds_at_once_pays_for_none_of_this() {
     session.run(&format!("SELECT {job}, report('finish', {HOLDER})")).await;
     let called = session.column("SELECT funcname FROM pg_stat_xact_user_functions").await;
     assert!(called.contains(&"try_push".into()), "{called:?}");
-    for name in ["stored_limit", "cancel_removal", "resolve_end", "settle"] {
+    for name in
+        ["is_periodic", "next_holder", "stored_limit", "cancel_removal", "resolve_end", "settle"]
+    {
         assert!(!called.contains(&name.into()), "{name}");
     }
     let scans = "SELECT sum(seq_scan + idx_scan) FROM pg_stat_xact_user_tables
