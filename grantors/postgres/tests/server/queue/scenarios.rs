@@ -330,7 +330,7 @@ async fn a_handler_chooses_its_delay_on_tasks_and_on_threads() {
     fn handle(job: Job<u32>) -> Result<(), RetryIn> {
         Err(match job.item() {
             1 => RetryIn::new(Duration::MAX, "never"),
-            2 => RetryIn::new(NOW, "at once"),
+            2 => RetryIn::new(Duration::from_millis(1), "at once"),
             3 => RetryIn::new(SHORT * 5, "soon"),
             _ => RetryIn::new(NOW, Permanent::new("gone")),
         })
@@ -600,4 +600,119 @@ fn a_periodic_job_repeats_while_only_its_runner_is_left() {
     for _ in 0..5 {
         runs.recv_timeout(DEADLINE).unwrap();
     }
+}
+
+#[tokio::test]
+async fn a_retry_in_of_zero_uses_an_attempt_and_waits_for_the_backoff() {
+    for (backoff, failures, left) in [(LONG, 1, (1, 0)), (Duration::from_millis(1), 20, (0, 1))] {
+        let jobs = open_default();
+        push(&jobs, PushOptions::new(), [1]);
+        let runner = jobs.runner("ann", LONG).backoff(backoff..=backoff).on_failure(|_| ());
+        let running = runner.spawn_threads(|_: Job<u32>| Err(RetryIn::new(NOW, "throttled")));
+        eventually("the last run", async || {
+            let metrics = query(jobs.metrics());
+            metrics.retries + metrics.dead_letters >= failures
+                && metrics.ready + metrics.claimed == 0
+        })
+        .await;
+        assert_eq!(running.unwrap().shutdown(LONG).await.unwrap().failed, failures);
+        assert_eq!(live_and_buried(&jobs), left);
+    }
+}
+
+/// Returns how many items are ready, claimed or delayed, and how many are buried.
+fn live_and_buried(jobs: &Claims) -> (u64, u64) {
+    let metrics = query(jobs.metrics());
+    (metrics.ready + metrics.claimed + metrics.delayed, metrics.buried)
+}
+
+#[tokio::test]
+async fn a_periodic_job_that_is_removed_during_a_run_ends_with_that_run() {
+    type Error = Box<dyn std::error::Error + Send + Sync>;
+    let ends: [(fn() -> Error, u64); 3] = [
+        (|| RetryIn::new(SHORT, "throttled").into(), 0),
+        (|| "down".into(), 0),
+        (|| Permanent::new("gone").into(), 1),
+    ];
+    // Only the first run asks for a repeat. That is the run of the removal, or the one before it.
+    for (removed_in, (end, buried)) in [0, 1].into_iter().flat_map(|run| ends.map(|it| (run, it))) {
+        let jobs = open_default();
+        push(&jobs, PushOptions::new(), [1]);
+        let runner = jobs.runner("ann", LONG).backoff(SHORT..=SHORT).on_failure(|_| ());
+        let queue = jobs.clone();
+        let runs = AtomicU32::new(0);
+        let running = runner.until_empty().spawn_threads(move |job: Job<u32>| {
+            // Relaxed: a job's runs follow each other.
+            let run = runs.fetch_add(1, Ordering::Relaxed);
+            if run == 0 {
+                job.repeat_in(LONG);
+            }
+            if run == removed_in {
+                assert!(query(queue.remove("1")).is_none());
+                return Err(end());
+            }
+            if run < removed_in { Err(RetryIn::new(SHORT, "throttled").into()) } else { Ok(()) }
+        });
+        let summary = running.unwrap().await.unwrap();
+        assert_eq!((summary.failed, summary.finished), (u64::from(removed_in) + 1, 0), "{}", end());
+        assert_eq!(live_and_buried(&jobs), (0, buried));
+    }
+}
+
+#[test]
+fn an_item_is_periodic_from_its_first_repeat_until_a_rerun_replaces_it() {
+    for is_replaced in [false, true] {
+        let jobs = open_default();
+        let me = jobs.worker("ann", LONG);
+        let next = || me.next().timeout(DEADLINE).wait().unwrap();
+        push(&jobs, PushOptions::new(), [1]);
+        reply(next().repeat_in(NOW)).unwrap();
+        reply(next().retry_in(NOW, "down")).unwrap();
+        reply(next().postpone(Duration::from_millis(1), "busy")).unwrap();
+        if is_replaced {
+            push(&jobs, PushOptions::new().rerun(), [1]);
+        }
+        let job = next();
+        assert!(query(jobs.remove("1")).is_none());
+        reply(job.postpone(LONG, "busy")).unwrap();
+        assert_eq!(live_and_buried(&jobs), (u64::from(is_replaced), 0));
+    }
+}
+
+#[test]
+fn a_removal_does_not_cancel_a_periodic_run_that_is_given_back() {
+    let jobs = open_default();
+    let me = jobs.worker("ann", LONG);
+    let next = || me.next().timeout(DEADLINE).wait().unwrap();
+    push(&jobs, PushOptions::new(), [1]);
+    reply(next().repeat_in(NOW)).unwrap();
+    let job = next();
+    assert!(query(jobs.remove("1")).is_none());
+    drop(job);
+    reply(next().retry_in(NOW, "down")).unwrap();
+    assert_eq!(live_and_buried(&jobs), (0, 0));
+}
+
+#[tokio::test]
+async fn a_hung_worker_does_not_get_its_item_again_while_another_waits() {
+    let (jobs, options) = open(2);
+    let hung = jobs.worker("hung", SHORT * 10);
+    let mut first = Box::pin(hung.next());
+    let mut prefetch = Box::pin(hung.next());
+    let mut healthy = Box::pin(jobs.worker("healthy", LONG).next().timeout(DEADLINE));
+    // The first poll queues a request.
+    for request in [&mut first, &mut prefetch, &mut healthy] {
+        assert!(request.now_or_never().is_none());
+    }
+    push(&jobs, options, [1]);
+    let _claim = first.await.unwrap();
+    let job = tokio::select! {
+        _ = &mut prefetch => panic!("the hung worker has the item again"),
+        job = healthy => job.unwrap(),
+    };
+    assert_eq!((*job.item(), job.attempt()), (1, 2));
+
+    // The prefetch is still served.
+    push(&jobs, options, [2]);
+    assert_eq!(*prefetch.await.unwrap().item(), 2);
 }
