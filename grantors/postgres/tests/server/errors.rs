@@ -43,13 +43,13 @@ fn missing_tables_and_other_versions_say_what_to_do() {
     );
 
     assert!(to("versions").migrate().wait().is_ok());
-    for (revision, advice) in [
+    execute("DROP FUNCTION versions.revision");
+    for (version, advice) in [
         (0, "call `migrate` once, as the schema's owner"),
         (99, "use a newer `leasehold-postgres`"),
     ] {
         execute(&format!(
-            "CREATE OR REPLACE FUNCTION versions.revision(OUT revision int, OUT oldest_client int)
-                LANGUAGE sql AS 'SELECT {revision}, {revision}'"
+            "CREATE OR REPLACE FUNCTION versions.version() RETURNS int LANGUAGE sql AS 'SELECT {version}'"
         ));
         let text = to("versions").wait().unwrap_err().to_string();
         assert!(text.ends_with(advice), "{text}");

@@ -190,7 +190,8 @@ async fn migrate_leaves_half_a_schema_alone() {
         CREATE FUNCTION leasehold.advance_tokens(past_rows boolean) RETURNS void LANGUAGE sql AS ''";
     for half in [
         first_function.to_owned(),
-        sql("leasehold") + "DROP FUNCTION leasehold.revision; DROP TABLE leasehold.item CASCADE",
+        sql("leasehold")
+            + "DROP FUNCTION leasehold.revision, leasehold.version; DROP TABLE leasehold.item CASCADE",
         old_schema(12) + "DROP TABLE leasehold.follow_up",
         old_schema(12) + "ALTER TABLE leasehold.item DROP CONSTRAINT item_pkey",
     ] {
