@@ -40,6 +40,22 @@ async fn a_limit_of_twenty_is_not_the_default() {
     assert_eq!(jobs.stats().await.unwrap().buried, 4);
 }
 
+/// A stored holder that begins with U+0001 marks a periodic job, which a removal would stop.
+#[tokio::test]
+async fn the_name_of_a_worker_cannot_make_a_job_periodic() {
+    let [session] = Session::open("marked_name").await;
+    let jobs = open("marked_name").await;
+    jobs.push("k", "").await.unwrap();
+    let worker = jobs.worker("\u{1}ann\u{1}", LONG);
+    let job = worker.next().await.unwrap();
+    assert_eq!(jobs.remove("k").await.unwrap(), None);
+    job.retry_in(NOW, "down").await.unwrap();
+
+    let job = worker.next().until_empty().await.unwrap();
+    assert_eq!(job.attempt(), 2);
+    assert_eq!(session.get("SELECT holder FROM item").await, " ann ");
+}
+
 /// A search of that text for each push would take quadratic time in a statement with thousands of literal pushes.
 #[tokio::test]
 async fn a_push_does_not_read_the_text_of_its_statement() {
