@@ -40,6 +40,36 @@ async fn a_limit_of_twenty_is_not_the_default() {
     assert_eq!(jobs.stats().await.unwrap().buried, 4);
 }
 
+/// A stored holder that begins with U+0001 marks a periodic job, which a removal would stop.
+#[tokio::test]
+async fn the_name_of_a_worker_cannot_make_a_job_periodic() {
+    let [session] = Session::open("marked_name").await;
+    let jobs = open("marked_name").await;
+    jobs.push("k", "").await.unwrap();
+    let worker = jobs.worker("\u{1}ann\u{1}", LONG);
+    let job = worker.next().await.unwrap();
+    assert_eq!(jobs.remove("k").await.unwrap(), None);
+    job.retry_in(NOW, "down").await.unwrap();
+
+    let job = worker.next().until_empty().await.unwrap();
+    assert_eq!(job.attempt(), 2);
+    assert_eq!(session.get("SELECT holder FROM item").await, " ann ");
+}
+
+/// A search of that text for each push would take quadratic time in a statement with thousands of literal pushes.
+#[tokio::test]
+async fn a_push_does_not_read_the_text_of_its_statement() {
+    let [session] = Session::open("literal_pushes").await;
+    let trap = "CREATE FUNCTION public.current_query() RETURNS text LANGUAGE plpgsql
+            AS $$ BEGIN RAISE 'the statement was read'; END $$;
+        SET search_path = leasehold, public, pg_catalog";
+    session.run(trap).await;
+    session
+        .run("SELECT push('', 'a', '', max_attempts => 20), rerun('', 'b', '', '0', 0, 20)")
+        .await;
+    assert_eq!(session.column("SELECT max_attempts FROM item").await, ["-20"; 2]);
+}
+
 #[tokio::test]
 async fn a_crash_buries_a_job_with_a_limit_of_twenty_only_in_its_last_attempt() {
     let [session] = Session::open("crashing_twenty").await;
@@ -189,7 +219,9 @@ async fn a_job_that_succeeds_at_once_pays_for_none_of_this() {
     session.run(&format!("SELECT {job}, report('finish', {HOLDER})")).await;
     let called = session.column("SELECT funcname FROM pg_stat_xact_user_functions").await;
     assert!(called.contains(&"try_push".into()), "{called:?}");
-    for name in ["stored_limit", "cancel_removal", "resolve_end", "settle"] {
+    for name in
+        ["is_periodic", "next_holder", "stored_limit", "cancel_removal", "resolve_end", "settle"]
+    {
         assert!(!called.contains(&name.into()), "{name}");
     }
     let scans = "SELECT sum(seq_scan + idx_scan) FROM pg_stat_xact_user_tables
