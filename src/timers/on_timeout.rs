@@ -10,7 +10,8 @@ use crate::wait_queue::Place;
 /// The owner of some wait queues.
 pub(crate) trait Withdraw: Send + Sync {
     /// Takes a request out of its queue, and wakes it. Does nothing if the request has left that place, as by an offer.
-    fn withdraw(&self, place: Place);
+    /// `request` is a number by which the owner finds the rest of the request.
+    fn withdraw(&self, place: Place, request: usize);
 }
 
 /// Creating one allocates nothing.
@@ -18,7 +19,11 @@ pub(crate) trait Withdraw: Send + Sync {
 pub enum OnTimeout {
     Wake(Waker),
     /// The queue has the task's waker.
-    Withdraw(Arc<dyn Withdraw>, Place),
+    Withdraw {
+        owner: Arc<dyn Withdraw>,
+        place: Place,
+        request: usize,
+    },
 }
 
 impl OnTimeout {
@@ -26,7 +31,9 @@ impl OnTimeout {
     pub(crate) fn run(self) {
         match self {
             Self::Wake(waker) => drop(WakeOnDrop::new(waker)),
-            Self::Withdraw(owner, place) => _ = panics::catch(move || owner.withdraw(place)),
+            Self::Withdraw { owner, place, request } => {
+                _ = panics::catch(move || owner.withdraw(place, request))
+            }
         }
     }
 }

@@ -8,13 +8,14 @@ use std::cell::Cell;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Wake, Waker};
+use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use leasehold::{Acquire, AcquireError, KeyedLock, Lease};
+use leasehold::{Acquire, AcquireError, KeyedLock, Lease, RecvTimeoutError};
 
 use self::queues::{ASK, Ask, Held, Queue, Request, STEP, TERM};
+use crate::support::channel::channel;
 use crate::support::{ALL_TIERS, LIMIT, RECLAIMED, TICK, Task, Wakes, World};
 
 /// A request of another process, if the queue has one.
@@ -223,8 +224,41 @@ fn a_withdrawn_request_does_not_count_as_a_waiter() {
         let _stalled = wait();
         world.jump(2 * STEP);
         assert_eq!(world.leases.stats().waiting, 0);
+        assert!(format!("{:?}", world.leases).contains("waiting: 0"));
         wait();
     }
+}
+
+#[test]
+fn a_withdrawn_request_for_a_lock_is_neither_counted_nor_reported() {
+    let world = World::new();
+    let (sender, reports) = channel();
+    let lock = KeyedLock::<u64>::new().warn_after(TERM).clock_of(&world.leases);
+    let lock = lock.on_report_with(move |it| sender.send(it.key).unwrap());
+    let guard = lock.lock(1).wait();
+    let _stalled = Task::waiting(lock.lock(1).timeout(STEP));
+    world.jump(2 * STEP);
+    drop(guard);
+    assert!(lock.is_empty());
+    world.pass(3 * TERM);
+    assert_eq!(reports.try_iter().count(), 0);
+}
+
+/// The kept future would otherwise keep its leases alive until its timeout.
+#[test]
+fn a_request_that_is_kept_after_its_grant_keeps_no_timer() {
+    let world = World::shared();
+    let held = world.acquire("bob", 1);
+    let ann = world.holder("ann");
+    let mut request = ann.acquire(1).timeout(TERM);
+    let mut poll = || Pin::new(&mut request).poll(&mut Context::from_waker(Waker::noop()));
+    assert!(poll().is_pending());
+    drop(held);
+    assert!(matches!(poll(), Poll::Ready(Ok(_))));
+
+    let mut ends = world.leases.ends();
+    drop((world, ann));
+    assert_eq!(ends.recv_timeout(Duration::ZERO).unwrap_err(), RecvTimeoutError::Closed);
 }
 
 #[test]

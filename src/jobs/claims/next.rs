@@ -133,7 +133,7 @@ impl<K: Key, T> Next<K, T> {
 
     /// Sets the timeout, counted from the first poll. Default: no limit. With zero, the request does not wait.
     ///
-    /// No runtime timer is needed.
+    /// An item that was reserved in time is returned even by a later poll. No runtime timer is needed.
     pub fn timeout(mut self, limit: Duration) -> Self {
         self.timeout.limit = Some(limit);
         self

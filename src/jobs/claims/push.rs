@@ -102,7 +102,7 @@ impl<K: Key, T> Push<K, T> {
     }
 
     /// Sets the longest time to wait (default: no limit), after which the push fails with [`PushError::Full`] or
-    /// [`PushError::GroupFull`].
+    /// [`PushError::GroupFull`]. Room that was reserved in time is used even by a later poll.
     pub fn timeout(mut self, limit: Duration) -> Self {
         self.timeout.limit = Some(limit);
         self

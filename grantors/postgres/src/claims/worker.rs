@@ -230,7 +230,7 @@ impl<T: ?Sized> Next<T> {
     /// Sets the longest time to wait, from the first poll on. Default: no limit. With zero the request does not wait for an
     /// item, except for the answer of the database, and gets none while this process [isolates a job](crate::claims#crashes).
     ///
-    /// It needs no runtime's timer.
+    /// An item that was claimed in time is returned even by a later poll. It needs no runtime's timer.
     pub fn timeout(self, limit: Duration) -> Self {
         Self(self.0.timeout(limit))
     }

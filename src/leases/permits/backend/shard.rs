@@ -327,19 +327,19 @@ impl<K: Clone + 'static> Shard<K> {
         self.semaphores[waiter.semaphore].queue.park(&mut self.waiters, ticket, waker, now)
     }
 
-    /// Takes a waiter out of its queue if it is still there, and serves those that it held back. Returns its waker. The
-    /// ticket may be stale.
+    /// Takes a waiter out of its queue if it is still there, and serves those that it held back. Returns its waker if it
+    /// has one. The ticket may be stale.
     pub(super) fn withdraw(
         &mut self,
         ticket: Ticket,
         now: u64,
         deferred: &mut Deferred<K>,
-    ) -> Option<Waker> {
+    ) -> Option<Option<Waker>> {
         let semaphore = self.waiters.queued(ticket)?.semaphore;
         let queue = &mut self.semaphores[semaphore].queue;
         let waker = queue.remove(&mut self.waiters, ticket, NotGranted::TimedOut).waker;
         self.serve(semaphore, now, deferred);
-        waker
+        Some(waker)
     }
 
     /// Grants the waiters at the front of a queue while there is room. Removes the semaphore if it is left empty.

@@ -5,7 +5,7 @@
 //! get their place in the queue back. On an idle queue, [`Loops`] keeps such a loop from polling at each turn.
 //!
 //! A request whose executor has blocked never collects its items, and neither would the others of that executor. So when
-//! items expire, all queued requests are *probed*: they are woken, and get no items until they are polled.
+//! items expire, a *roll call* begins: all queued requests are woken, and get no items until they are polled.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -81,7 +81,7 @@ impl Ask {
 enum Stage {
     Queued,
     /// It was woken to see whether its task runs. Its next poll queues it again.
-    Probed,
+    Called,
     Sent,
     /// Sent on the call connection.
     Diverted,
@@ -142,10 +142,10 @@ impl Asks {
         (ticket, !continues)
     }
 
-    /// Queues a request again if it was probed, and returns whether it was.
-    pub(super) fn answer_probe(&mut self, ticket: u64) -> bool {
-        let probed = self.asks.get_mut(&ticket).filter(|ask| matches!(ask.stage, Stage::Probed));
-        probed.map(|ask| ask.stage = Stage::Queued).is_some()
+    /// Queues a request again if it was in a roll call, and returns whether it was.
+    pub(super) fn answer_roll_call(&mut self, ticket: u64) -> bool {
+        let called = self.asks.get_mut(&ticket).filter(|ask| matches!(ask.stage, Stage::Called));
+        called.map(|ask| ask.stage = Stage::Queued).is_some()
     }
 
     /// Takes the result of a request, or swaps its waker with `waker`. Items that the caller cannot take stay as an orphan.
@@ -176,7 +176,7 @@ impl Asks {
                 Ok(mem::take(items))
             }
             Stage::Failed(error) => Err(error.clone()),
-            Stage::Queued | Stage::Probed | Stage::Sent | Stage::Diverted | Stage::Loading => {
+            Stage::Queued | Stage::Called | Stage::Sent | Stage::Diverted | Stage::Loading => {
                 mem::swap(&mut ask.waker, waker);
                 return Poll::Pending;
             }
@@ -210,7 +210,7 @@ impl Asks {
                 lower(&mut self.oldest_orphaned, since);
                 true
             }
-            Stage::Probed | Stage::Failed(_) => false,
+            Stage::Called | Stage::Failed(_) => false,
         };
         if is_orphan {
             self.orphans.insert(ticket, Unconfirmed::new());
@@ -232,7 +232,7 @@ impl Asks {
     pub(super) fn dismiss(&mut self, worker: &Arc<str>) {
         self.asks.retain(|ticket, ask| {
             let is_dismissed = Arc::ptr_eq(&ask.wish.worker, worker)
-                && matches!(ask.stage, Stage::Queued | Stage::Probed)
+                && matches!(ask.stage, Stage::Queued | Stage::Called)
                 && !self.orphans.contains_key(ticket);
             if is_dismissed {
                 self.woken.extend(ask.waker.take());
@@ -253,7 +253,7 @@ impl Asks {
     /// Returns whether any request may have claimed items.
     pub(super) fn may_have_items(&self) -> bool {
         let has_none =
-            |ask: &Ask| matches!(ask.stage, Stage::Queued | Stage::Probed | Stage::Failed(_));
+            |ask: &Ask| matches!(ask.stage, Stage::Queued | Stage::Called | Stage::Failed(_));
         !self.asks.values().all(has_none)
     }
 
@@ -396,16 +396,16 @@ impl Asks {
         });
         self.misses = self.misses.saturating_add(u32::from(!expired.is_empty()));
         if has_stalled {
-            self.probe();
+            self.call_roll();
         }
         (expired, next_expiry(self))
     }
 
     /// Wakes the queued requests, and holds them back until they are polled.
-    fn probe(&mut self) {
+    fn call_roll(&mut self) {
         for (ticket, ask) in &mut self.asks {
             if matches!(ask.stage, Stage::Queued) && !self.orphans.contains_key(ticket) {
-                ask.stage = Stage::Probed;
+                ask.stage = Stage::Called;
                 self.woken.extend(ask.waker.take());
             }
         }
