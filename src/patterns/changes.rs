@@ -339,8 +339,8 @@ impl<T> Changes<T> {
 
     /// Waits for the next change, on any executor. Returns `None` once the stream has ended.
     ///
-    /// While it works off a backlog, it takes turns with the thread's other tasks. It yields after as long as they have just
-    /// run, which counts as 1 to 100 ms, and after at least 16 changes.
+    /// While it works off a backlog, it yields to the executor after 1 to 100 ms, and after at least 16 changes. The receivers of
+    /// a busy thread together get up to half of its time.
     ///
     /// # Cancel safety
     ///

@@ -56,8 +56,8 @@ impl<K: Key, V> Expiries<K, V> {
 
     /// Waits for the next expiry, on any executor. Returns `None` at the end of the stream.
     ///
-    /// While it works off a backlog, it takes turns with the thread's other tasks. It yields after as long as they have just
-    /// run, which counts as 1 to 100 ms, and after at least 16 expiries.
+    /// While it works off a backlog, it yields to the executor after 1 to 100 ms, and after at least 16 expiries. The receivers of
+    /// a busy thread together get up to half of its time.
     ///
     /// # Cancel safety
     ///

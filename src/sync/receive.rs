@@ -24,8 +24,8 @@ locals! {
 ///
 /// Blocking calls bypass it: a timeout of zero polls only once.
 pub(crate) struct Budget {
-    /// The receives of the current batch.
-    spent: u8,
+    /// The receives of the current turn.
+    spent: u32,
     turn: Turn,
     is_timed: bool,
 }
@@ -36,18 +36,22 @@ enum Turn {
     Idle,
     /// The last turn has left a backlog at this time.
     Yielded(Instant),
-    /// The receiver works off a backlog, and yields at this time.
-    Until(Instant),
+    Backlog {
+        began: Instant,
+        length: Duration,
+    },
 }
 
 impl Budget {
     /// The receives between two readings of the clock.
-    const BATCH: u8 = 16;
+    const BATCH: u32 = 16;
     /// The receives before the first reading. A single item takes two, as the next one finds nothing.
-    const UNTIMED: u8 = 2;
+    const UNTIMED: u32 = 2;
     /// The shortest turn. tokio checks its timers only every 61 polls, so a longer one would delay them on an idle thread.
     const TURN_MIN: Duration = Duration::from_millis(1);
     const TURN_MAX: Duration = Duration::from_millis(100);
+    /// The receives that end a turn beyond the shortest. A receiver that spawns a task for each lengthens its own turns.
+    const RECEIVES_MAX: u32 = 2_048;
 
     /// Creates the budget of a receiver of events.
     pub(crate) fn timed() -> Self {
@@ -68,36 +72,40 @@ impl Budget {
 
     #[inline]
     fn spend_at(&mut self, cx: &Context<'_>, now: impl Fn() -> Instant) -> Poll<()> {
-        if self.spent == Self::BATCH {
-            self.spent = 0;
-            if !self.is_timed || self.end_turn_if_due(now()) {
-                cx.waker().wake_by_ref();
-                return Poll::Pending;
-            }
-        }
-        if self.spent == Self::UNTIMED && self.is_timed && !matches!(self.turn, Turn::Until(_)) {
+        if self.spent == Self::UNTIMED && self.is_timed {
             self.begin_turn(now());
+        } else if self.spent > 0
+            && self.spent.is_multiple_of(Self::BATCH)
+            && self.end_turn_if_due(now)
+        {
+            self.spent = 0;
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
         }
         self.spent += 1;
         Poll::Ready(())
     }
 
-    fn begin_turn(&mut self, now: Instant) {
+    fn begin_turn(&mut self, began: Instant) {
         let others_began = match self.turn {
             // The task may have yielded on another thread.
             Turn::Yielded(own) => YIELDED.with(Cell::get).map_or(own, |any| any.max(own)),
-            _ => now,
+            _ => began,
         };
-        self.turn = Turn::Until(now + (now - others_began).clamp(Self::TURN_MIN, Self::TURN_MAX));
+        let length = (began - others_began).clamp(Self::TURN_MIN, Self::TURN_MAX);
+        self.turn = Turn::Backlog { began, length };
     }
 
-    fn end_turn_if_due(&mut self, now: Instant) -> bool {
-        if matches!(self.turn, Turn::Until(end) if now < end) {
-            return false;
+    fn end_turn_if_due(&mut self, now: impl Fn() -> Instant) -> bool {
+        let Turn::Backlog { began, length } = self.turn else { return true };
+        let now = now();
+        let is_due =
+            now - began >= if self.spent < Self::RECEIVES_MAX { length } else { Self::TURN_MIN };
+        if is_due {
+            self.turn = Turn::Yielded(now);
+            YIELDED.with(|yielded| yielded.set(Some(now)));
         }
-        self.turn = Turn::Yielded(now);
-        YIELDED.with(|yielded| yielded.set(Some(now)));
-        true
+        is_due
     }
 
     /// Notes that the task leaves the thread to others.
@@ -199,11 +207,24 @@ mod tests {
     }
 
     #[test]
+    fn a_receiver_that_spawns_a_task_for_each_item_takes_a_bounded_number_in_a_turn() {
+        let mut budget = Budget::timed();
+        let mut now = Instant::now();
+        let mut backlog = 40_000;
+        while backlog > 0 {
+            let before = backlog;
+            take_turn(&mut budget, &mut backlog, MICRO, &mut now);
+            assert!(before - backlog <= 2_048);
+            now += (before - backlog) * 100 * MICRO;
+        }
+    }
+
+    #[test]
     fn receivers_with_backlogs_share_half_of_their_thread() {
         for others in [0, 10_000, 1_000_000].map(|micros| micros * MICRO) {
             let mut receivers = [(); 3].map(|()| (Budget::timed(), u32::MAX));
             let mut now = Instant::now();
-            for _ in 0..20 {
+            for round in 0..20 {
                 now += others;
                 let began = now;
                 for (budget, backlog) in &mut receivers {
@@ -211,7 +232,9 @@ mod tests {
                 }
                 // Each may overrun its turn by a batch.
                 let longest = others.min(Budget::TURN_MAX) + 3 * (Budget::TURN_MIN + 1_800 * MICRO);
-                assert!(now - began <= longest, "{:?} after {others:?}", now - began);
+                let shortest =
+                    if round == 0 { Duration::ZERO } else { others.min(Budget::TURN_MAX) };
+                assert!((shortest..=longest).contains(&(now - began)), "{:?}", now - began);
             }
         }
     }

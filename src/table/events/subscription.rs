@@ -130,8 +130,8 @@ impl<K> Subscription<K> {
     /// Waits for the next event, on any executor. Returns `None` once the stream is closed and empty.
     ///
     /// The thread that ends the next lease wakes the task.
-    /// While it works off a backlog, it takes turns with the thread's other tasks. It yields after as long as they have just
-    /// run, which counts as 1 to 100 ms, and after at least 16 events.
+    /// While it works off a backlog, it yields to the executor after 1 to 100 ms, and after at least 16 events. The receivers of
+    /// a busy thread together get up to half of its time.
     ///
     /// # Cancel safety
     ///
