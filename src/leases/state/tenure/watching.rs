@@ -121,7 +121,9 @@ impl<K: Key> Tenure<K> {
         self.remove_locked(|locked| locked.check.clear());
         // If the end still matters, end the lease or schedule the next check.
         let state = self.state();
-        if self.is_watched(state) || state.is_idle() {
+        // A background renewal that fails leaves the end to this check, even if nothing watches.
+        let is_kept = || state.is_idle() && self.plan().limit() > self.holder.time().now();
+        if self.is_watched(state) || is_kept() {
             self.schedule_end_check(state);
         }
     }
