@@ -12,46 +12,35 @@ use support::{DISTANT_TIERS, TERM, TICK, Tier, World};
 
 use super::script::{self, Action, Driver, KEYS, Kind, Limit, Request};
 
-/// Seeds of the long run whose scripts show a harmless difference. They change with `script::random`.
-const DIFFERING: &[&[u64]] = &[
-    // Only `stale` differs: the fast path also counts an expired grant that its request has never collected.
-    &[5_283, 8_696, 11_100, 11_791, 11_964, 21_485, 24_225, 26_239, 37_682, 38_227],
-    // An overdue background renewal is made in another sweep, so another time remains.
-    &[3_188, 6_252, 22_619, 27_721],
-    // A former watcher's timer ends a lease in its margin. On the fast path it stays the owner until it is reclaimed.
-    &[29_923],
-    // The clock steps back after an expiry: `owner` has made that final only on the fast path, or a wake-up is delayed.
-    &[13_657, 18_692, 29_247],
-    // One late sweep withdraws an heir and the next waiter. If it takes the heir first, it counts one more hand-over.
-    &[
-        350, 5_588, 5_848, 8_910, 10_947, 12_370, 17_536, 18_618, 24_158, 28_727, 29_820, 34_222,
-        34_787,
-    ],
-    // An offer lapses before a sweep has seen the request's timeout. On the fast path, its wait counts until it is polled.
-    &[7_792, 9_532, 13_652, 16_575, 20_460, 21_973, 24_943, 26_754, 36_762],
-];
-
 /// Calls `test` with a script, and with whether its holders hang at the end.
 fn for_scripts(count: u64, test: impl Fn(&[Action], bool, u64)) {
     for_seeds(rounds(count, 100 * count), |seed| {
-        if DIFFERING.iter().any(|seeds| seeds.contains(&seed)) {
-            return;
-        }
         let random = &mut Rng::with_seed(seed);
         let length = *random.pick(&[20, 60, 60, 150]);
         test(&script::random(random, length), random.bool(), seed);
     });
 }
 
+fn assert_agree_on(script: &[Action], hang: bool) {
+    assert_agree(script, |tier, script, log| {
+        let mut driver = Driver::new(Subject::new(tier), &|key| key, log);
+        driver.run(script);
+        driver.finish(hang);
+    });
+}
+
+/// Returns a request of a holder for the plain lease on key 1.
+fn ask(holder: usize) -> Action {
+    Action::Ask(Request(holder, 1, Kind::Plain, Limit::Unlimited))
+}
+
+fn secs(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
 #[test]
 fn the_tiers_agree() {
-    for_scripts(400, |script, hang, _| {
-        assert_agree(script, |tier, script, log| {
-            let mut driver = Driver::new(Subject::new(tier), &|key| key, log);
-            driver.run(script);
-            driver.finish(hang);
-        });
-    });
+    for_scripts(400, |script, hang, _| assert_agree_on(script, hang));
 }
 
 /// In every third script the keys have one hash, so that leases of one `Leases` are in both tiers.
@@ -76,9 +65,8 @@ fn distant_deadlines_keep_the_guarantees() {
 
 #[test]
 fn the_tiers_agree_if_a_revoked_heir_gets_another_lease_that_is_revoked_too() {
-    use script::Action::{Ask, Pass, RevokeOwners, RunWoken};
-    let ask = |holder| Ask(Request(holder, 1, Kind::Plain, Limit::Unlimited));
-    let (secs, revoke) = (Duration::from_secs, |grace| RevokeOwners(1, grace));
+    use script::Action::{Pass, RevokeOwners, RunWoken};
+    let revoke = |grace| RevokeOwners(1, grace);
     let script = [
         ask(2),
         ask(3),
@@ -88,11 +76,40 @@ fn the_tiers_agree_if_a_revoked_heir_gets_another_lease_that_is_revoked_too() {
         revoke(secs(19)),
         Pass(secs(3)),
     ];
-    assert_agree(&script, |tier, script, log| {
-        let mut driver = Driver::new(Subject::new(tier), &|key| key, log);
-        driver.run(script);
-        driver.finish(false);
-    });
+    assert_agree_on(&script, false);
+}
+
+#[test]
+fn the_tiers_count_a_lapsed_offer_as_stale_when_the_leases_close() {
+    use script::Action::{Close, Drop, Pass};
+    assert_agree_on(&[ask(0), ask(2), Drop(0), Pass(secs(27)), Close], false);
+}
+
+#[test]
+fn asking_for_the_owner_makes_no_expiry_final() {
+    use script::Action::{Advance, Check, Owner, StepBack};
+    assert_agree_on(&[ask(2), Advance(secs(11)), Owner(1), StepBack(secs(8)), Check(0)], false);
+}
+
+#[test]
+fn the_timer_of_a_former_watcher_ends_no_lease_in_its_margin() {
+    use script::Action::{Cancel, Ended, Owner, Pass, RenewFor, Stats};
+    let script =
+        [ask(2), RenewFor(0, secs(0)), Ended(0), Cancel(0), Pass(secs(9)), Stats, Owner(1)];
+    assert_agree_on(&script, false);
+}
+
+#[test]
+fn a_revoked_heir_that_loses_its_turn_wakes_the_revoker() {
+    use script::Action::{Drop, Poll, Revoke};
+    assert_agree_on(&[ask(2), ask(1), Drop(0), Revoke(1, secs(0)), Poll(0), Poll(0)], false);
+}
+
+#[test]
+fn a_step_back_may_postpone_the_wake_up_for_an_expiry() {
+    use script::Action::{Advance, Ended, Poll, StepBack, Sweep};
+    let script = [ask(2), Ended(0), Advance(secs(11)), ask(3), StepBack(secs(8)), Sweep, Poll(0)];
+    assert_agree_on(&script, false);
 }
 
 #[test]

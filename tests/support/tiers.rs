@@ -1,10 +1,12 @@
 //! Runs a script on the fast path and on a shared table, and compares all that it logs.
 //!
-//! Apart from the rare scripts that `tests/holder/fast_path.rs` lists by seed, the tiers may differ only in these ways:
+//! The tiers may differ only in these ways:
 //!
 //! - **The values of tokens.** Scripts log the number of a lease instead, and check the order of tokens.
 //! - **The order of reports that promise none**: holdings of one age, and ends that are read together.
 //! - **Spurious wake-ups.** Scripts log what a task returns once it was woken, and check that no wake-up is missing.
+//! - **A postponed wake-up for an expiry.** If the clock steps back before a sweep, a task that watches an expired lease may
+//!   sleep until the clock has returned. What it returns is still compared.
 //! - **Time before a page's floor**, where the table's time stands still and the index's does not. A script
 //!   [stops comparing](Log::stop_comparing) if the clock steps back that far, and still checks the guarantees.
 //! - **What depends on the hasher's random seed**, such as which request finds another key's permit expired before the

@@ -209,6 +209,9 @@ impl<K: Numbered> Driver<'_, K> {
                 self.clock_moved();
             }
             Action::StepBack(time) => {
+                if !self.is_swept {
+                    self.unswept_peak = self.unswept_peak.max(self.guarantees.now);
+                }
                 self.subject.clock.step_back(time);
                 self.clock_moved();
                 if self.subject.may_be_before_a_floor(self.guarantees.peak) {

@@ -113,6 +113,8 @@ pub(crate) struct Driver<'a, K: Key> {
     serial: usize,
     /// The clock has not moved forward since the last sweep.
     is_swept: bool,
+    /// The latest time from which the clock has stepped back before a sweep.
+    unswept_peak: Duration,
     /// So far, only sweeps have run while that was not so.
     is_prompt: bool,
     /// A call has asked for renewals in the background.
@@ -143,6 +145,7 @@ impl<'a, K: Numbered> Driver<'a, K> {
             recording: None,
             serial: 0,
             is_swept: true,
+            unswept_peak: Duration::ZERO,
             is_prompt: true,
             has_kept: false,
             is_closed: false,

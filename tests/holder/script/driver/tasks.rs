@@ -130,7 +130,8 @@ impl<K: Numbered> Driver<'_, K> {
             }
         };
         self.log.note(format_args!("task {number} is ready"));
-        assert!(!was_asleep || !self.is_swept || self.is_shaken, "task {number} was not woken");
+        let may_be_late = !self.is_swept || self.is_shaken || self.is_expiry_postponed(&output);
+        assert!(!was_asleep || may_be_late, "task {number} was not woken");
         match (output, purpose) {
             (Output::Granted(granted), _) => {
                 if let (Err(AcquireError::TimedOut), Some(limit)) = (&granted, times_out) {
@@ -150,6 +151,19 @@ impl<K: Numbered> Driver<'_, K> {
             _ => {}
         }
         self.remove(position);
+    }
+
+    /// Returns whether a task has found an expiry whose timer a step back of the clock may have postponed.
+    ///
+    /// A call can find a lease expired before the sweep does, which is final. A timer then wakes the lease's watchers. If the
+    /// clock steps back first, that timer is not due until the clock has returned.
+    fn is_expiry_postponed(&self, output: &Output<K>) -> bool {
+        let cause = match output {
+            Output::Ended(cause) => *cause,
+            Output::Returned(Err(lost)) => lost.cause,
+            _ => return false,
+        };
+        cause == Cause::Expired && self.guarantees.now < self.unswept_peak
     }
 
     /// Records what a request may do when it is polled.
