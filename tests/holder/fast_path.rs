@@ -130,7 +130,7 @@ fn the_tiers_agree_on_keys_with_one_hash() {
 /// In every other script the keys have one hash, so that all but one of them still use the table.
 #[test]
 fn the_tiers_agree_once_the_index_has_grown() {
-    let ask = |key| Action::Ask(Request(0, key, Kind::Plain, Limit::Unlimited));
+    let ask_for = |key| Action::Ask(Request(0, key, Kind::Plain, Limit::Unlimited));
     for_scripts(if cfg!(leasehold_tiny) { 200 } else { 6 }, |script, hang, seed| {
         assert_agree(script, |tier, script, log| {
             let census = Census::new();
@@ -141,7 +141,7 @@ fn the_tiers_agree_once_the_index_has_grown() {
             let mut driver = Driver::new(Subject::of(world), &key, log);
             if seed % 2 == 0 {
                 census.collide();
-                driver.run(&[ask(0), ask(1)]);
+                driver.run(&[ask_for(0), ask_for(1)]);
                 let in_table = [0, 1].map(|number| table.inspect(&key(number)).is_some());
                 assert_eq!(in_table, [tier == Tier::Shared, true]);
             }
