@@ -107,8 +107,9 @@ fn a_revoked_heir_that_loses_its_turn_wakes_the_revoker() {
 
 #[test]
 fn a_step_back_may_postpone_the_wake_up_for_an_expiry() {
-    use script::Action::{Advance, Ended, Poll, StepBack, Sweep};
-    let script = [ask(2), Ended(0), Advance(secs(11)), ask(3), StepBack(secs(8)), Sweep, Poll(0)];
+    use script::Action::{Advance, Poll, RenewUntil, StepBack, Sweep};
+    let script =
+        [ask(2), RenewUntil(0), Advance(secs(11)), ask(3), StepBack(secs(10)), Sweep, Poll(0)];
     assert_agree_on(&script, false);
 }
 
