@@ -36,7 +36,7 @@ pub(super) struct Request {
     pub(super) stage: Stage,
     /// Its place in the queue: lower numbers are served first.
     arrival: u64,
-    /// When it is skipped, if it has a probe to answer.
+    /// When it is skipped, if it has a roll call to answer.
     due: Option<u64>,
     term: u64,
     pub(super) margin: u64,
@@ -81,7 +81,7 @@ pub(super) struct Model {
     pub(super) requests: Vec<Request>,
     pub(super) is_closed: bool,
     arrivals: u64,
-    /// When each queue has begun, probed or had an answer.
+    /// When each queue has begun, called the roll or had an answer.
     active_at: BTreeMap<(u8, usize), u64>,
 }
 
@@ -154,7 +154,7 @@ impl Model {
     fn probe(&mut self, heir: usize) {
         let heir = self.requests[heir].clone();
         let active_at = self.active_at.entry(heir.queue()).or_default();
-        if stalls::may_probe(*active_at, self.now, heir.granted()) {
+        if stalls::may_call_roll(*active_at, self.now, heir.granted()) {
             *active_at = self.now;
             for id in self.queue(heir.key, heir.kind) {
                 let it = &mut self.requests[id];
