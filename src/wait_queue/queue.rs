@@ -1,5 +1,6 @@
 //! The waiters for one resource, as a doubly linked list through their entries.
 
+use core::marker::PhantomData;
 use core::task::Waker;
 use core::{iter, mem};
 
@@ -35,8 +36,7 @@ pub(crate) struct Dequeued<R> {
     pub(crate) is_visited: bool,
 }
 
-#[derive(Clone, Copy)]
-pub(crate) struct WaitQueue {
+pub(crate) struct WaitQueue<R> {
     /// Neither has a meaning in an empty queue.
     first: u32,
     last: u32,
@@ -44,11 +44,18 @@ pub(crate) struct WaitQueue {
     /// The waiter that has got the latest offer.
     heir: u32,
     roll_calls: RollCalls,
+    request: PhantomData<R>,
 }
 
-impl WaitQueue {
-    pub(crate) const EMPTY: Self =
-        Self { first: 0, last: 0, len: 0, heir: END, roll_calls: RollCalls::since(0) };
+impl<R: Request> WaitQueue<R> {
+    pub(crate) const EMPTY: Self = Self {
+        first: 0,
+        last: 0,
+        len: 0,
+        heir: END,
+        roll_calls: RollCalls::since(0),
+        request: PhantomData,
+    };
 
     #[inline(always)]
     pub(crate) fn len(&self) -> usize {
@@ -61,7 +68,7 @@ impl WaitQueue {
     }
 
     /// Returns the requests, the next one first.
-    pub(crate) fn iter<'a, R: Request>(
+    pub(crate) fn iter<'a>(
         &self,
         waiters: &'a Waiters<R>,
     ) -> impl Iterator<Item = &'a R> + use<'a, R> {
@@ -75,12 +82,7 @@ impl WaitQueue {
 
     /// Appends a waiter.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(crate) fn push<R: Request>(
-        &mut self,
-        waiters: &mut Waiters<R>,
-        request: R,
-        waker: Waker,
-    ) -> Ticket {
+    pub(crate) fn push(&mut self, waiters: &mut Waiters<R>, request: R, waker: Waker) -> Ticket {
         let serial = waiters.serial.wrapping_add(1);
         waiters.serial = serial;
         waiters.queued += 1;
@@ -107,7 +109,7 @@ impl WaitQueue {
     }
 
     /// Gives a queued waiter a new waker, which answers a roll call. Returns its former one.
-    pub(crate) fn park<R: Request>(
+    pub(crate) fn park(
         &mut self,
         waiters: &mut Waiters<R>,
         ticket: Ticket,
@@ -120,7 +122,7 @@ impl WaitQueue {
     /// Returns the request that gets the next offer, and for how long that lasts. First skips the waiters that have not
     /// answered a roll call. Those were woken already.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(crate) fn next<R: Request>(
+    pub(crate) fn next(
         &mut self,
         waiters: &mut Waiters<R>,
         now: u64,
@@ -138,11 +140,7 @@ impl WaitQueue {
 
     /// Makes the waiter that [`next`](Self::next) has returned the heir.
     #[inline(always)]
-    pub(crate) fn offer<R: Request>(
-        &mut self,
-        waiters: &mut Waiters<R>,
-        grant: R::Grant,
-    ) -> Dequeued<R> {
+    pub(crate) fn offer(&mut self, waiters: &mut Waiters<R>, grant: R::Grant) -> Dequeued<R> {
         let first = self.first;
         let heir = self.unlink(waiters, first, Ok(grant));
         self.heir = first;
@@ -150,18 +148,14 @@ impl WaitQueue {
     }
 
     /// Makes a request the heir ahead of all waiters.
-    pub(crate) fn offer_ahead<R: Request>(
-        &mut self,
-        waiters: &mut Waiters<R>,
-        grant: R::Grant,
-    ) -> Ticket {
+    pub(crate) fn offer_ahead(&mut self, waiters: &mut Waiters<R>, grant: R::Grant) -> Ticket {
         self.heir = waiters.store.insert(|| Entry::Left(Ok(grant)));
         Ticket::new(self.heir, 0)
     }
 
     /// Returns the heir's grant. Unless the owner [forgets](Self::forget_heir) a collected heir, it can be another waiter's.
     #[inline(always)]
-    pub(crate) fn offered<'a, R: Request>(&self, waiters: &'a Waiters<R>) -> Option<&'a R::Grant> {
+    pub(crate) fn offered<'a>(&self, waiters: &'a Waiters<R>) -> Option<&'a R::Grant> {
         waiters.outcome(Ticket::new(self.heir, 0))?.as_ref().ok()
     }
 
@@ -177,7 +171,7 @@ impl WaitQueue {
 
     /// Begins a roll call after an offer of `granted` ticks has lapsed, unless it is too soon. Returns the wakers.
     #[cold]
-    pub(crate) fn call_roll<R: Request>(
+    pub(crate) fn call_roll(
         &mut self,
         waiters: &mut Waiters<R>,
         granted: u64,
@@ -195,11 +189,7 @@ impl WaitQueue {
     }
 
     /// Visits the waiters that have joined since the last call, the latest first.
-    pub(crate) fn visit_new<R: Request>(
-        &self,
-        waiters: &mut Waiters<R>,
-        mut visit: impl FnMut(Ticket, &R),
-    ) {
+    pub(crate) fn visit_new(&self, waiters: &mut Waiters<R>, mut visit: impl FnMut(Ticket, &R)) {
         let mut index = self.last;
         for _ in 0..self.len {
             let waiter = waiters.linked(index);
@@ -213,17 +203,13 @@ impl WaitQueue {
 
     /// Takes the first waiter out, without an offer.
     #[cold]
-    pub(crate) fn pop<R: Request>(
-        &mut self,
-        waiters: &mut Waiters<R>,
-        why: NotGranted,
-    ) -> Option<Dequeued<R>> {
+    pub(crate) fn pop(&mut self, waiters: &mut Waiters<R>, why: NotGranted) -> Option<Dequeued<R>> {
         (!self.is_empty()).then(|| self.remove(waiters, Ticket::new(self.first, 0), why))
     }
 
     /// Takes a [queued](Waiters::queued) waiter out, without an offer.
     #[inline(never)]
-    pub(crate) fn remove<R: Request>(
+    pub(crate) fn remove(
         &mut self,
         waiters: &mut Waiters<R>,
         ticket: Ticket,
@@ -233,12 +219,7 @@ impl WaitQueue {
     }
 
     #[cfg_attr(not(debug_assertions), inline(always))]
-    fn unlink<R: Request>(
-        &mut self,
-        waiters: &mut Waiters<R>,
-        index: u32,
-        outcome: Outcome<R>,
-    ) -> Dequeued<R> {
+    fn unlink(&mut self, waiters: &mut Waiters<R>, index: u32, outcome: Outcome<R>) -> Dequeued<R> {
         let Some(entry @ Entry::Queued(_)) = waiters.store.get_mut(index) else { unreachable!() };
         let Entry::Queued(waiter) = mem::replace(entry, Entry::Left(outcome)) else {
             unreachable!()

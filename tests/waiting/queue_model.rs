@@ -42,7 +42,7 @@ struct Queued {
 
 /// A queue and its model.
 struct Pair {
-    real: WaitQueue,
+    real: WaitQueue<Ask>,
     model: Vec<Queued>,
     active_at: u64,
 }

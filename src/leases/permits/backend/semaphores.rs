@@ -2,6 +2,7 @@
 
 use core::ops::{Deref, Index, IndexMut};
 
+use super::waiters::PermitWaiter;
 use crate::collections::key_index::KeyIndex;
 use crate::key::is_standard_of_lock;
 use crate::leases::common::role::Role;
@@ -69,7 +70,7 @@ pub(super) struct Semaphore<K> {
     pub(super) has_writer: bool,
     /// At most so many of its grants are to be told of the next request that queues. The maximum stands for any number.
     pub(super) listeners: u16,
-    pub(super) queue: WaitQueue,
+    pub(super) queue: WaitQueue<PermitWaiter>,
     /// Boxed, because only permits that are released out of order need it.
     gaps: Option<Box<Gaps>>,
 }
