@@ -340,7 +340,7 @@ impl<T> Changes<T> {
     /// Waits for the next change, on any executor. Returns `None` once the stream has ended.
     ///
     /// While it works off a backlog, it yields to the executor after 1 to 100 ms, and after at least 16 changes. The receivers of
-    /// a busy thread together get up to half of its time.
+    /// a busy thread together get up to half of its time. A turn of over 1 ms has at most 2,048 items.
     ///
     /// # Cancel safety
     ///

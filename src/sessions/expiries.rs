@@ -57,7 +57,7 @@ impl<K: Key, V> Expiries<K, V> {
     /// Waits for the next expiry, on any executor. Returns `None` at the end of the stream.
     ///
     /// While it works off a backlog, it yields to the executor after 1 to 100 ms, and after at least 16 expiries. The receivers of
-    /// a busy thread together get up to half of its time.
+    /// a busy thread together get up to half of its time. A turn of over 1 ms has at most 2,048 items.
     ///
     /// # Cancel safety
     ///

@@ -19,8 +19,9 @@ locals! {
 /// Makes a task yield now and then while its receiver has a backlog, so that the thread's other tasks can renew their leases.
 ///
 /// Between two polls of that task, each other task can add items. With a fixed turn, the receiver would fall behind for good
-/// beside enough of them. So a turn lasts as long as the other tasks have just had, and receivers get half of the thread.
-/// The turns of other receivers do not count, or they would lengthen each other.
+/// beside enough of them. So a turn lasts as long as the other tasks have just had, up to a number of items.
+/// Receivers so get at most half of a busy thread. The turns of other receivers do not count, or they would lengthen each
+/// other.
 ///
 /// Blocking calls bypass it: a timeout of zero polls only once.
 pub(crate) struct Budget {

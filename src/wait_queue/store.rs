@@ -105,6 +105,6 @@ impl<R: Request> DenseStore<R> {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        size_of_val(&*self.lines)
+        self.lines.capacity() * size_of::<Line<R>>()
     }
 }

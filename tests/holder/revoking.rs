@@ -4,9 +4,11 @@ use std::sync::{Arc, Mutex};
 use std::task::Wake;
 use std::time::Duration;
 
+use leasehold::clock::ManualClock;
 use leasehold::table::{HolderId, Revoke};
-use leasehold::{Cause, Lease, RevokeError};
+use leasehold::{Cause, Lease, Leases, RevokeError};
 
+use crate::support::pausing::{Pausing, has_paused, pause_at};
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
 
 #[test]
@@ -168,4 +170,18 @@ fn a_takeover_succeeds_although_the_former_holder_releases_at_once() {
     let new = world.holder("node").reacquire(1).if_free().wait().unwrap();
     assert_eq!(watcher.poll(), Some(Cause::Taken));
     assert!(new.check().is_ok() && standby.poll().is_none());
+}
+
+#[test]
+fn a_renewal_that_was_paused_fails_after_a_revocation_has_found_the_lease_expired() {
+    let clock = ManualClock::new();
+    let leases = Leases::<u64>::builder().clock(Pausing(clock.clone())).sweep_by_hand().build();
+    let mut lease = leases.holder("ann", TERM).acquire(1).wait().unwrap();
+    clock.advance(TERM / 2);
+    pause_at(0, move || {
+        clock.advance(RECLAIMED);
+        assert_eq!(leases.revoke(1, Duration::ZERO).wait(), Err(RevokeError::NotHeld));
+    });
+    assert!(lease.renew().is_err());
+    assert!(has_paused());
 }

@@ -122,9 +122,9 @@ fn a_timeout_of_a_permit_against_an_offer_and_a_poll() {
     explore(2, &["granted", "timed out"], |outcomes| {
         let world = World::new();
         let held = world.holder("ann").permit(1, 1).wait().unwrap();
-        let [mut first, mut next] = [1, 3].map(|times| Waiter::new(&world, times * TIMEOUT));
+        let [mut first, mut next] = [1, 2].map(|times| Waiter::new(&world, times * TIMEOUT));
         assert!(!first.poll() && !next.poll());
-        world.clock.advance(2 * TIMEOUT);
+        world.clock.advance(TIMEOUT * 3 / 2);
         let table = world.table.clone();
         let run = move || {
             drop(held);

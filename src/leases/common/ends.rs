@@ -75,7 +75,7 @@ impl<K> Ends<K> {
     /// Waits for the next event, on any executor. Returns `None` once the stream is closed and empty.
     ///
     /// While it works off a backlog, it yields to the executor after 1 to 100 ms, and after at least 16 events. The receivers of
-    /// a busy thread together get up to half of its time.
+    /// a busy thread together get up to half of its time. A turn of over 1 ms has at most 2,048 items.
     ///
     /// # Cancel safety
     ///
