@@ -59,6 +59,17 @@ fn the_requests_of_a_worker_whose_claim_expires_go_to_the_back() {
 }
 
 #[test]
+fn an_expiry_wakes_one_request_if_no_other_worker_waits() {
+    let queue = Queue::with(1);
+    let ann = queue.worker("ann");
+    let _hangs = claim(&ann);
+    let mut tasks = [(); 3].map(|()| Task::waiting(ann.next()));
+    queue.world.jump(RECLAIMED + TICK);
+    assert_eq!(tasks.each_ref().map(Task::is_woken), [true, false, false]);
+    assert_eq!(tasks[0].run().unwrap().unwrap().attempt(), 2);
+}
+
+#[test]
 fn a_request_that_was_sent_to_the_back_keeps_its_timeout() {
     let queue = Queue::with(1);
     let (ann, bob) = (queue.worker("ann"), queue.worker("bob"));
