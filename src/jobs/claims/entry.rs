@@ -111,6 +111,11 @@ impl<K: Key, T> Entry<K, T> {
         if matches!(self.stage, Stage::Delayed) { self.turn_at } else { self.since }
     }
 
+    /// Returns whether the item is periodic and was removed, so that its present run is its last.
+    pub(super) fn is_last_run(&self) -> bool {
+        self.is_periodic && self.is_removed
+    }
+
     /// Returns whether the item may be what makes workers fail, so that it must not share a batch.
     pub(super) fn is_suspect(&self) -> bool {
         self.attempts() > 0 || self.drops > FREE_DROPS

@@ -326,7 +326,7 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// Removes an item that is ready, delayed or buried, and returns it. Returns `None` if there is none, or if it is
     /// claimed.
     ///
-    /// A claimed item that is [periodic](crate::docs::claims#periodic-jobs) is then not retried, postponed or repeated, but can
+    /// A claimed item that is [periodic](crate::docs::claims#periodic-jobs) does not run again, even if its claim is dropped, but can
     /// still be buried. Any other keeps its retries. A pending [rerun](super::PushOptions::rerun) still runs, under the same rule.
     ///
     /// A later push of the key undoes the removal, even one that fails with [`Exists`](PushError::Exists).
@@ -379,8 +379,9 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// fail with [`NextError::Closed`](super::NextError::Closed). They wait for delayed items, and for retries as a
     /// [batch](crate::docs::claims#failures-and-retries) does.
     ///
-    /// They do not wait for a periodic item. It is set aside instead of its next run, whether that is a repeat, a retry or
-    /// postponed, and [`drain`](Self::drain) returns it.
+    /// They do not wait for a periodic item. It is set aside instead of its next run, whether that is a repeat or a retry,
+    /// or follows a postponement or a dropped claim. That includes one that you have just [unburied](Self::unbury), which does not
+    /// run first. Its group continues without it, and [`drain`](Self::drain) returns it last, even behind later items of that group.
     ///
     /// To finish a backlog in a way that also works on PostgreSQL, use [`until_empty`](super::Next::until_empty).
     pub fn close(&self) {

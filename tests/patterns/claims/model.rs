@@ -376,6 +376,7 @@ impl Model {
         let item = self.items.get_mut(&key).unwrap();
         (item.stage, item.drops) = (stage, drops);
         self.start_rerun(claim);
+        self.stop_if_periodic(claim);
     }
 
     /// The claim is over, and the next worker can have the item.

@@ -37,6 +37,7 @@ enum End {
     Fail,
     Postpone,
     Permanent,
+    GiveBack,
     /// The runner was shut down.
     Return,
 }
@@ -109,10 +110,11 @@ impl Ledger {
             (End::Succeed, None) => _ = self.remove(key),
             (End::Succeed, Some(_)) => self.repeat(key),
             (End::Fail, Some(period)) if is_last || period < BACKOFF => self.repeat(key),
-            (End::Fail | End::Postpone, Some(_)) => self.stop_if_told(key),
+            (End::Fail | End::Postpone | End::GiveBack, Some(_)) => self.stop_if_told(key),
+            (End::Return, Some(_)) if entry.is_removed => _ = self.remove(key),
             (End::Fail, None) if is_last => self.bury(key),
             (End::Permanent, _) => self.bury(key),
-            (End::Fail | End::Postpone | End::Return, _) => {}
+            (End::Fail | End::Postpone | End::GiveBack | End::Return, _) => {}
         }
     }
 }
@@ -149,6 +151,10 @@ impl Run {
             End::Fail => Err("down".into()),
             End::Postpone => Err(RetryIn::new(BACKOFF, "throttled").into()),
             End::Permanent => Err(Permanent::new("invalid").into()),
+            End::GiveBack => {
+                self.job.give_back();
+                Ok(())
+            }
             End::Return => unreachable!("only the runner returns a job"),
         });
         waker.wake_by_ref();
@@ -250,7 +256,8 @@ impl Simulation {
 
     fn end_run(&mut self) {
         let run = self.runs.swap_remove(self.random.usize(..self.runs.len()));
-        let ends = [End::Succeed, End::Succeed, End::Fail, End::Postpone, End::Permanent];
+        let ends =
+            [End::Succeed, End::Succeed, End::Fail, End::Postpone, End::Permanent, End::GiveBack];
         let end = if self.is_down { End::Fail } else { *self.random.pick(&ends) };
         run.end(end);
         self.ledger.end(&run.job, end);

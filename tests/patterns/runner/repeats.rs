@@ -9,11 +9,11 @@ use std::time::Duration;
 use leasehold::claims::{PushError, PushOptions, Unfinished};
 use leasehold::runner::{Permanent, RetryIn};
 
-use super::{Job, Service, Work, counts, fail, hang};
+use super::{Executor, Job, Service, Work, counts, fail, hang};
 use crate::patterns::claims::{Queue, claim};
 use crate::support::channel::channel;
 use crate::support::keys::planned_panic;
-use crate::support::{TERM, TICK};
+use crate::support::{TERM, TICK, Task};
 
 const SECOND: Duration = Duration::from_secs(1);
 const PERIOD: Duration = Duration::from_secs(600);
@@ -154,6 +154,58 @@ fn a_drain_keeps_the_retry_of_a_periodic_job_ahead_of_its_group() {
 }
 
 #[test]
+fn a_periodic_job_whose_claim_is_dropped_stops_after_remove_or_close() {
+    for is_closed in [false, true] {
+        let queue = Queue::with(1);
+        let worker = queue.worker("ann");
+        claim(&worker).repeat_in(Duration::ZERO).unwrap();
+        let run = claim(&worker);
+        if is_closed {
+            queue.jobs.close();
+        } else {
+            assert_eq!(queue.jobs.remove(1), None);
+        }
+        drop(run);
+        assert_eq!(queue.jobs.stats(), Default::default());
+        assert_eq!(queue.jobs.drain().wait().len(), usize::from(is_closed));
+    }
+}
+
+#[test]
+fn a_shutdown_does_not_bring_a_removed_periodic_job_back() {
+    let queue = Queue::with(1);
+    let mut executor = Executor::new(0);
+    let handler = |job: Job| {
+        job.repeat_in(PERIOD);
+        hang(job)
+    };
+    let running = queue.jobs.runner("ann", TERM).spawn_tasks(executor.spawner(), handler).unwrap();
+    executor.settle();
+    assert_eq!(queue.jobs.remove(1), None);
+
+    let mut reply = Task::new(running.shutdown(Duration::ZERO));
+    executor.settle();
+    reply.poll().unwrap().unwrap();
+    assert!(queue.jobs.drain().wait().is_empty());
+}
+
+#[test]
+fn the_last_run_of_a_removed_job_counts_as_no_retry() {
+    for (period, failure) in [(TICK, fail as Handler), (PERIOD, fail), (PERIOD, throttled)] {
+        let queue = Queue::with(1);
+        let jobs = queue.jobs.clone();
+        let handler = move |job: Job| {
+            job.repeat_in(period);
+            jobs.remove(1);
+            failure(job)
+        };
+        let mut service = Service::start(queue, |it| it, handler);
+        assert_eq!(service.after(Duration::ZERO), [0, 0, 0]);
+        assert_eq!(service.queue.jobs.stats(), Default::default());
+    }
+}
+
+#[test]
 fn a_periodic_job_outlasts_an_outage() {
     let failures: [Handler; 4] = [
         fail,
@@ -246,7 +298,7 @@ fn a_removed_job_is_not_repeated_after_a_failure() {
     for period in [TICK, PERIOD] {
         let (mut service, _) = in_outage(Queue::with(1), period, hang);
         assert_eq!(service.queue.jobs.remove(1), None);
-        assert_eq!(service.during(10 * TERM), [0, 1, 0]);
+        assert_eq!(service.during(10 * TERM), [0, 0, 0]);
         assert_eq!(service.queue.jobs.stats(), Default::default());
     }
 }

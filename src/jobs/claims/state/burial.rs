@@ -36,7 +36,7 @@ impl<K: Key, T> State<K, T> {
 
     /// Schedules the retry of an item that has just failed.
     pub(super) fn retry(&mut self, id: usize, at: u64) {
-        self.totals.retries += 1;
+        self.count_retry(id);
         self.deferred.log_later(JobEvent::Failed, &self.entries[id]);
         if self.stop_if_periodic(id, at) {
             return;

@@ -81,16 +81,20 @@ impl<K: Key, T> State<K, T> {
                 self.totals.finished += 1;
                 self.repeat(id, delay, None);
             }
+            Outcome::NotClaimed if entry.is_last_run() => self.discard(id),
             Outcome::NotClaimed => {
                 self.backlog.add_ready(entry.item.options.priority, entry.turn(id));
             }
             Outcome::KeyHeld(delay) => self.put_off(id, delay),
             Outcome::Dropped => {
                 let backoff = entry.count_drop();
-                self.put_off(id, backoff);
+                if !self.stop_if_periodic(id, self.after(backoff)) {
+                    self.put_off(id, backoff);
+                }
             }
             Outcome::Postponed(reason, delay) => {
                 self.note_postponement(id, reason);
+                self.count_retry(id);
                 if !self.stop_if_periodic(id, self.after(delay)) {
                     self.put_off(id, delay);
                 }
@@ -124,7 +128,10 @@ impl<K: Key, T> State<K, T> {
                 self.deferred.log_later(JobEvent::Failed, &self.entries[id]);
                 self.totals.retries += 1;
             }
-            Outcome::Postponed(reason, _) => self.note_postponement(id, reason),
+            Outcome::Postponed(reason, _) => {
+                self.note_postponement(id, reason);
+                self.totals.retries += 1;
+            }
             Outcome::NotClaimed | Outcome::KeyHeld(_) | Outcome::Dropped => {}
         }
     }
@@ -134,7 +141,11 @@ impl<K: Key, T> State<K, T> {
         let entry = &mut self.entries[id];
         entry.set_failures(entry.attempts(), Some(reason));
         self.deferred.log_later(JobEvent::Postponed, entry);
-        self.totals.retries += 1;
+    }
+
+    /// Counts a failed or postponed run of an item that has no rerun, unless no other run follows.
+    pub(super) fn count_retry(&mut self, id: usize) {
+        self.totals.retries += u64::from(!self.entries[id].is_last_run());
     }
 
     /// Counts a failed attempt. Buries the item unless there is a tick for its retry.

@@ -41,7 +41,7 @@ impl<K: Key, T> State<K, T> {
     pub(super) fn give_up_run(&mut self, id: usize, delay: Duration, error: Arc<str>) {
         self.entries[id].count_failure(error.clone());
         self.deferred.log_later(JobEvent::FailedAndRepeated, &self.entries[id]);
-        self.totals.retries += 1;
+        self.count_retry(id);
         self.repeat(id, delay, Some(error));
     }
 
