@@ -97,7 +97,11 @@ impl<A: Actor> Activation<A> {
     /// Returns who is sending a message, judging by the current task.
     pub(crate) fn sender(&self) -> Sender {
         let is_own = self.task.as_ref().is_some_and(|own| Some(own.abort.id()) == task::try_id());
-        if is_own { Sender::OwnStep } else { Sender::Outside }
+        match self.step {
+            _ if !is_own => Sender::Outside,
+            Step::Start => Sender::OwnStart,
+            _ => Sender::OwnStep,
+        }
     }
 
     pub(crate) fn is_in_backoff(&self) -> bool {

@@ -6,6 +6,7 @@ use std::mem;
 use tokio::sync::oneshot;
 
 use super::envelope::{Kind, SharedEnvelope};
+use super::retry::Sender;
 use crate::actor::Actor;
 use crate::failure::Failure;
 
@@ -20,8 +21,11 @@ pub(crate) struct Inbox<A: Actor> {
     first: Option<SharedEnvelope<A>>,
     /// The messages behind `first`.
     rest: VecDeque<SharedEnvelope<A>>,
-    /// So many of the oldest messages are known to be one-way. So a failure does not scan the backlog again.
+    /// So many of the oldest messages are known to be one-way. So a failed start does not scan the backlog again.
     known_sends: usize,
+    /// How many messages there are up to the newest one from outside. If that is a call which leaves early, those that
+    /// were ahead of it still count.
+    up_to_outside: usize,
     /// The oldest comes first.
     stop_requests: Vec<StopRequest>,
 }
@@ -34,7 +38,13 @@ struct StopRequest {
 
 impl<A: Actor> Inbox<A> {
     pub(crate) fn new() -> Self {
-        Self { first: None, rest: VecDeque::new(), known_sends: 0, stop_requests: Vec::new() }
+        Self {
+            first: None,
+            rest: VecDeque::new(),
+            known_sends: 0,
+            up_to_outside: 0,
+            stop_requests: Vec::new(),
+        }
     }
 
     pub(crate) fn has_message(&self) -> bool {
@@ -49,7 +59,14 @@ impl<A: Actor> Inbox<A> {
         self.first.iter().chain(&self.rest)
     }
 
-    pub(crate) fn push(&mut self, envelope: SharedEnvelope<A>) {
+    pub(crate) fn push(&mut self, envelope: SharedEnvelope<A>, sender: Sender) {
+        self.append(envelope);
+        if sender == Sender::Outside {
+            self.up_to_outside = self.len();
+        }
+    }
+
+    fn append(&mut self, envelope: SharedEnvelope<A>) {
         match self.first {
             None => self.first = Some(envelope),
             Some(_) => self.rest.push_back(envelope),
@@ -63,6 +80,7 @@ impl<A: Actor> Inbox<A> {
             self.rest.push_front(second);
         }
         self.known_sends = 0;
+        self.up_to_outside += 1;
     }
 
     /// Removes the message at `index`. Every message leaves through this, so that the positions stay right.
@@ -74,6 +92,9 @@ impl<A: Actor> Inbox<A> {
         };
         if index < self.known_sends {
             self.known_sends -= 1;
+        }
+        if index < self.up_to_outside {
+            self.up_to_outside -= 1;
         }
         for request in &mut self.stop_requests {
             if index < request.messages_ahead {
@@ -95,26 +116,27 @@ impl<A: Actor> Inbox<A> {
         self.take_oldest(self.len())
     }
 
-    /// Returns whether a message has a caller.
-    pub(crate) fn has_call(&mut self) -> bool {
-        let unknown = self.iter().skip(self.known_sends);
-        self.known_sends += unknown.take_while(|envelope| envelope.kind() == Kind::Send).count();
-        self.known_sends < self.len()
+    /// Returns whether a message from outside may be unread.
+    pub(crate) fn has_outside_message(&self) -> bool {
+        self.up_to_outside > 0
     }
 
     /// Removes the messages that have a caller. There must be no request to stop.
     pub(crate) fn take_calls(&mut self) -> Vec<SharedEnvelope<A>> {
         debug_assert!(!self.has_stop_request());
+        let up_to_outside = self.up_to_outside;
         let unknown = self.known_sends..self.len();
         let newest_first = Vec::from_iter(unknown.rev().filter_map(|index| self.remove(index)));
         let mut calls = Vec::new();
         for envelope in newest_first.into_iter().rev() {
             match envelope.kind() {
-                Kind::Send => self.push(envelope),
+                Kind::Send => self.append(envelope),
                 Kind::Call | Kind::CallIfRunning => calls.push(envelope),
             }
         }
         self.known_sends = self.len();
+        // Every call is from outside.
+        self.up_to_outside = up_to_outside - calls.len();
         calls
     }
 

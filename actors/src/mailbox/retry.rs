@@ -1,6 +1,5 @@
 //! For how long a key has been failing. That decides its backoff, and when it gives up its timer and one-way messages.
 
-use std::mem;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -23,11 +22,14 @@ pub(crate) struct Streaks {
     messages: Option<MessageStreak>,
 }
 
-/// Who has sent a one-way message.
-#[derive(Clone, Copy)]
+/// Who has sent a message.
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sender {
-    /// A step of the key that the message is for.
+    /// The `start` of the key that the message is for.
+    OwnStart,
+    /// Another step of that key.
     OwnStep,
+    /// Any other task or thread, or a caller.
     Outside,
 }
 
@@ -39,21 +41,15 @@ struct StartStreak {
 
 /// Failed messages between which the inbox has not become shorter.
 ///
-/// A failed message is not retried, so a backlog ends by itself. Only an actor that refills its own inbox can fail without
-/// end. So this counts what `start` and the steps that fail send to their own key, and no other message.
+/// A failed message is not retried, so a backlog ends by itself, unless each successor's `start` refills the inbox. So this
+/// counts only what `start` sends. A handler that resends a failed message may do so only a few times, and must not wait.
 struct MessageStreak {
     since: Instant,
-    /// How many more of those were sent since the last failure than messages have ended.
+    /// How many more messages `start` has sent since the last failure than have ended.
     surplus: usize,
-    /// Those of the present step, which count once its result is known.
-    sent_in_step: usize,
 }
 
 impl MessageStreak {
-    fn count_step(&mut self) {
-        self.surplus += mem::take(&mut self.sent_in_step);
-    }
-
     /// Returns the streak after a message has ended, or `None` if the inbox has become shorter.
     fn after_message(self) -> Option<Self> {
         Some(Self { surplus: self.surplus.checked_sub(1)?, ..self })
@@ -83,9 +79,6 @@ impl Streaks {
         timer: Option<Instant>,
         now: Instant,
     ) -> Duration {
-        if let Some(messages) = &mut self.messages {
-            messages.count_step();
-        }
         match step {
             Step::Start => {
                 let first = StartStreak { since: now, newest_send: now };
@@ -99,12 +92,11 @@ impl Streaks {
         }
     }
 
-    /// Follows [`record_failure`](Self::record_failure) for a message that has left others unread. Returns for how long
+    /// Records the failure of a message that has left only the key's own messages unread. Returns for how long
     /// messages have been failing, or `None` if the inbox is shorter than at the previous failure.
     pub(crate) fn extend_messages(&mut self, now: Instant) -> Option<Duration> {
         let since = self.messages.take().and_then(MessageStreak::after_message).map(|it| it.since);
-        self.messages =
-            Some(MessageStreak { since: since.unwrap_or(now), surplus: 0, sent_in_step: 0 });
+        self.messages = Some(MessageStreak { since: since.unwrap_or(now), surplus: 0 });
         since.map(|since| now - since)
     }
 
@@ -112,7 +104,7 @@ impl Streaks {
     pub(crate) fn record_send(&mut self, sender: Sender) {
         match (sender, &mut self.start, &mut self.messages) {
             (Sender::Outside, Some(start), _) => start.newest_send = Instant::now(),
-            (Sender::OwnStep, _, Some(messages)) => messages.sent_in_step += 1,
+            (Sender::OwnStart, _, Some(messages)) => messages.surplus += 1,
             _ => {}
         }
     }
@@ -127,12 +119,6 @@ impl Streaks {
         self.start = None;
         if step == Step::Timer || !has_timer {
             self.forget_timer();
-        }
-        match &mut self.messages {
-            Some(messages) if step == Step::Start => messages.count_step(),
-            // What any other step sends before it succeeds is progress, as when a crawler follows links.
-            Some(messages) => messages.sent_in_step = 0,
-            None => {}
         }
         if step == Step::Message {
             self.messages = self.messages.take().and_then(MessageStreak::after_message);

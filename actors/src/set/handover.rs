@@ -128,11 +128,15 @@ impl<A: Actor> Set<A> {
             return for_timer;
         }
 
-        // Unread messages need one at once, unless the actor replaces each that fails. Even then, no caller has to wait.
+        // Unread messages need one at once, unless they are all its own, and `start` replaces each that fails.
         if step != Step::Message {
             return None;
         }
-        let failing_for = streaks.extend_messages(now).filter(|_| !state.inbox.has_call())?;
+        if state.inbox.has_outside_message() {
+            streaks.forget_messages();
+            return None;
+        }
+        let failing_for = streaks.extend_messages(now)?;
         Some(self.backoff(failing_for, hash, now).min(for_timer.unwrap_or(Duration::MAX)))
     }
 

@@ -15,6 +15,7 @@ use crate::actor::Actor;
 use crate::error::CallError;
 use crate::mailbox::activation::Status;
 use crate::mailbox::envelope::{Kind, SharedEnvelope};
+use crate::mailbox::retry::Sender;
 use crate::mailbox::{Action, Mailbox, State};
 
 /// The outcome of one attempt to append a message.
@@ -187,12 +188,13 @@ impl<A: Actor> Set<A> {
         if state.inbox.len() >= self.settings.mailbox_capacity {
             return Err(self.count_rejection(CallError::MailboxFull));
         }
-        if let Some(streaks) = &mut state.streaks
-            && envelope.kind() == Kind::Send
-        {
-            streaks.record_send(state.activation.sender());
+        // No caller has to wait for a backoff, whoever it is.
+        let is_send = envelope.kind() == Kind::Send;
+        let sender = if is_send { state.activation.sender() } else { Sender::Outside };
+        if is_send && let Some(streaks) = &mut state.streaks {
+            streaks.record_send(sender);
         }
-        state.inbox.push(envelope);
+        state.inbox.push(envelope, sender);
         Ok(())
     }
 

@@ -443,17 +443,13 @@ async fn a_minute_after_a_failure(start: Act) -> Actors<Probe> {
 }
 
 #[test]
-fn an_actor_that_keeps_sending_itself_a_failing_message_backs_off() {
-    fn resend_and_fail() -> Act {
-        Act::run(|cx| cx.actors().send("a", resend_and_fail()).unwrap()).then(fail_slowly())
-    }
+fn an_actor_whose_start_sends_it_a_failing_message_backs_off() {
     paused(async {
-        let only_once = Act::run(|cx| cx.shared().script("a", Step::Start, Act::Nothing));
         for start in [
             send_to_self(fail_slowly()),
             send_to_self(fail_slowly()).then(send_to_self(fail_slowly())),
             send_to_self(fail_slowly()).then(send_to_self(Act::Nothing)),
-            send_to_self(resend_and_fail()).then(only_once),
+            send_to_self(send_to_self(fail_slowly()).then(fail_slowly())),
         ] {
             let origin = Instant::now();
             let actors = a_minute_after_a_failure(start).await;
@@ -465,14 +461,56 @@ fn an_actor_that_keeps_sending_itself_a_failing_message_backs_off() {
 }
 
 #[test]
-fn a_message_from_outside_starts_an_actor_that_backs_off_from_its_own() {
+fn a_message_from_outside_is_handled_at_once_by_an_actor_that_backs_off_from_its_own() {
+    paused(async {
+        let start = send_to_self(fail_slowly()).then(send_to_self(fail_slowly()));
+        let actors = a_minute_after_a_failure(start).await;
+        actors.send("a", Act::Note(1)).unwrap();
+        sleep(ms(50)).await;
+        assert_eq!(actors.shared().notes("a"), [1]);
+
+        // The backoff resumes.
+        let before = actors.stats().starts;
+        sleep(secs(60)).await;
+        assert!(actors.stats().starts < before + 30);
+    });
+}
+
+#[test]
+fn a_message_that_is_sent_just_before_a_failure_is_handled_at_once() {
+    paused(async {
+        let slow_failure = Act::Sleep(ms(20)).then(Act::Fail);
+        let actors = a_minute_after_a_failure(send_to_self(slow_failure)).await;
+        let before = actors.stats().starts;
+        while actors.stats().starts == before {
+            sleep(ms(5)).await;
+        }
+        actors.send("a", Act::Note(1)).unwrap();
+        sleep(ms(50)).await;
+        assert_eq!(actors.shared().notes("a"), [1]);
+    });
+}
+
+#[test]
+fn a_finite_backlog_is_not_delayed_if_start_sends_a_message_or_each_failure_is_resent_once() {
+    let failure = || Act::Note(1).then(fail_slowly());
+    for start in [Act::Nothing, send_to_self(Act::Nothing)] {
+        for (message, runs) in [(failure(), 100), (send_to_self(failure()).then(failure()), 200)] {
+            paused(async {
+                let actors = probes();
+                actors.shared().script("a", Step::Start, start.clone());
+                (0..100).for_each(|_| actors.send("a", message.clone()).unwrap());
+                sleep(ms(runs + 10)).await;
+                assert_eq!(actors.shared().notes("a").len() as u64, runs);
+            });
+        }
+    }
+}
+
+#[test]
+fn a_call_does_not_wait_for_an_actor_that_backs_off_from_its_own_messages() {
     paused(async {
         let actors = a_minute_after_a_failure(send_to_self(fail_slowly())).await;
-        let before = actors.stats().starts;
-        actors.send("a", Act::Nothing).unwrap();
-        sleep(ms(10)).await;
-        assert_eq!(actors.stats().starts, before + 1);
-
         // Messages that fail are ahead of this call.
         let origin = Instant::now();
         actors.call("a", Act::Nothing).await.unwrap();

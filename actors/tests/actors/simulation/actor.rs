@@ -208,6 +208,10 @@ async fn work(cx: &Context<Erratic>, step: Step, id: Option<u32>) -> Result<(), 
         54..57 => request(cx, Request::SetTimerIfSooner(run.time_below(100))),
         57..59 if is_early => request(cx, Request::CancelTimer),
         59..64 if is_early => request(cx, Request::Stop),
+        // Keys that keep sending each other failing messages never back off, so an hour of that would take too long.
+        64..72 if !is_early && run.is_down(own.process, Step::Message) => {
+            send(cx.actors(), own, Some(own));
+        }
         64..72 => send(cx.actors(), Target { key: run.any_key(), ..own }, Some(own)),
         72..76 => request(cx, Request::SetTimer(run.time_below(400))),
         // This can exceed the longest backoff.

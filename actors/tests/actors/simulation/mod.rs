@@ -110,7 +110,7 @@ fn the_workload_reaches_every_outcome() {
         SuccessorWaitsForTimer SuccessorWaitsLongestBackoff TimerOutlivesFailedStop \
         TimerOutlivesFailure FailedTimerRunsAgain FailedStepChangesTimer StartFailsForAnHour TimerFailsForAnHour \
         EvictionBesideTimer StopEndsTimerInBackoff NewMessageExtendsTheHour \
-        OwnMessagesBackOff CallOverridesOwnMessages";
+        OwnMessagesBackOff CallOverridesOwnMessages SendOverridesOwnMessages";
     let mut missing = BTreeSet::from_iter(cases.split_whitespace());
     for seed in 0..1_000 {
         let (history, reached) = simulate(seed);

@@ -26,6 +26,7 @@ pub(super) enum Situation {
     NewMessageExtendsTheHour,
     OwnMessagesBackOff,
     CallOverridesOwnMessages,
+    SendOverridesOwnMessages,
     FullSetDropsMessages,
     TimerKeepsMessagesInFullSet,
     SuccessorWaitsForTimer,
@@ -68,11 +69,11 @@ struct Plan {
     wants_stop: bool,
 }
 
-/// A streak of failed messages, in which the key has sent itself at least as many messages as it has read.
+/// A streak of failed messages, in which `start` has sent the key at least as many messages as it has read.
 #[derive(Clone, Copy, Debug)]
 struct Spin {
     since: Duration,
-    /// Since the last of these failures: what `start` and failed steps have sent, less the messages that have ended.
+    /// Since the last of these failures: what `start` has sent, less the messages that have ended.
     surplus: usize,
 }
 
@@ -85,8 +86,6 @@ impl Spin {
 
 #[derive(Debug, Default)]
 struct Running {
-    /// The messages that the present step has sent to its own key.
-    sent_to_self: usize,
     step: Option<Step>,
     /// Replaces the key's plan if the step succeeds.
     draft: Plan,
@@ -106,6 +105,10 @@ struct State {
     posted: BTreeSet<u32>,
     /// The accepted one-way messages among them.
     unread: BTreeSet<u32>,
+    /// Those of them that the key has not sent itself.
+    from_outside: BTreeSet<u32>,
+    /// Those that were unread when the last call was posted. They may need no backoff even if that call has left.
+    ahead_of_call: BTreeSet<u32>,
     /// The last message that the key has sent itself.
     own_message: Option<u32>,
     /// When it last accepted a one-way message from anyone else.
@@ -156,15 +159,13 @@ impl State {
         self.possible_spin = self.possible_spin.and_then(&change);
     }
 
-    fn count_sent_to_self(&mut self, sent: usize) {
-        self.change_spins(|spin| Some(Spin { surplus: spin.surplus + sent, ..spin }));
-    }
-
     /// Continues each streak with a message that has failed now, or begins another.
     fn fail_message(&mut self, now: Duration) {
         self.change_spins(Spin::after_message);
         let next = |spin: Option<Spin>| Spin { since: spin.map_or(now, |it| it.since), surplus: 0 };
-        let is_certain = !self.unread.is_empty() && !self.has_pending_call();
+        let is_certain = !self.unread.is_empty()
+            && !self.has_pending_call()
+            && self.unread.is_disjoint(&self.ahead_of_call);
         self.certain_spin = is_certain.then_some(next(self.certain_spin));
         self.possible_spin = (!self.posted.is_empty()).then_some(next(self.possible_spin));
     }
@@ -178,6 +179,11 @@ impl State {
     fn is_staying(&self) -> bool {
         let stays = |it: &Running| it.step != Some(Step::Stop) && !it.is_asked_to_stop;
         self.running.as_ref().is_some_and(stays)
+    }
+
+    /// Returns whether a message from outside waits for a successor, although `start` has not failed.
+    fn owes_a_successor(&self) -> bool {
+        self.retry.is_some() && self.start_fails_since.is_none() && !self.from_outside.is_empty()
     }
 
     /// Returns the time by which the key must have its next event.
@@ -223,6 +229,11 @@ impl Model<'_> {
     fn advance(&mut self, position: usize, entry: &Entry) -> Verdict {
         self.position = position;
         self.now = entry.at;
+        // This rule depends on no streak, so it holds even if the model shares a mistake with the crate.
+        let has_waited = self.now > self.state.changed + self.history.slack();
+        let backs_off = has_waited && self.state.owes_a_successor();
+        require!(OnTime, !backs_off, "it backs off while a message from outside is unread");
+
         let deadline = self.state.deadline().max(self.state.changed);
         let is_on_time = self.now <= deadline.saturating_add(self.history.slack());
         require!(OnTime, is_on_time, "its next event was due at {deadline:?}");
@@ -287,6 +298,7 @@ impl Model<'_> {
         self.state.posted.insert(id);
         if method != Method::Send {
             self.state.certain_spin = None;
+            self.state.ahead_of_call = self.state.unread.clone();
         }
         // This holds for a full mailbox too.
         let ends_backoff = match method {
@@ -309,10 +321,11 @@ impl Model<'_> {
         let is_local = self.state.is_staying() || !self.history.is_distributed();
         require!(Local, is_local, "it has accepted a message");
         self.state.unread.insert(id);
-        if self.state.own_message == Some(id) {
-            self.running()?.sent_to_self += 1;
-        } else {
+        if self.state.own_message != Some(id) {
+            self.state.from_outside.insert(id);
             self.state.newest_send = self.now;
+        } else if self.running()?.step == Some(Step::Start) {
+            self.state.change_spins(|spin| Some(Spin { surplus: spin.surplus + 1, ..spin }));
         }
         Ok(())
     }
@@ -362,6 +375,7 @@ impl Model<'_> {
         let is_posted = self.state.posted.remove(&id);
         require!(Accounted, is_posted, "a message has begun after it was dropped");
         self.state.unread.remove(&id);
+        self.state.from_outside.remove(&id);
 
         let slack = self.history.slack();
         let is_in_time = self.now <= self.state.half_grace.saturating_add(slack);
@@ -422,10 +436,8 @@ impl Model<'_> {
         let running = self.running()?;
         running.step = None;
         let draft = running.draft;
-        let sent_to_self = std::mem::take(&mut running.sent_to_self);
         match step {
             Step::Start => {
-                self.state.count_sent_to_self(sent_to_self);
                 let has_failed = self.state.start_fails_since.take().is_some();
                 let have_waited = has_failed && !self.state.unread.is_empty();
                 self.note(Situation::MessageOutlivesFailedStart, have_waited);
@@ -454,7 +466,6 @@ impl Model<'_> {
             state.plan = Plan::default();
             state.change_spins(|_| None);
         }
-        state.count_sent_to_self(failed.sent_to_self);
 
         if step == Step::Timer {
             if let (Some(since), Some(timer)) = (&mut state.timer_fails_since, state.plan.timer) {
@@ -533,11 +544,15 @@ impl Model<'_> {
         let certain = lasted(self.state.certain_spin);
         let possible = lasted(self.state.possible_spin).filter(|_| !self.state.unread.is_empty());
         self.state.fail_message(now);
-        let Some(possible) = possible else { return self.next_start() };
-        if self.has_call() {
-            self.note(Situation::CallOverridesOwnMessages, true);
+        let has_call = self.has_call();
+        let has_send = !self.state.from_outside.is_empty();
+        if has_call || has_send {
+            self.note(Situation::CallOverridesOwnMessages, has_call && possible.is_some());
+            self.note(Situation::SendOverridesOwnMessages, has_send && certain.is_some());
+            self.state.change_spins(|_| None);
             return self.next_start();
         }
+        let Some(possible) = possible else { return self.next_start() };
 
         self.note(Situation::OwnMessagesBackOff, certain.is_some());
         let earliest = certain.map_or(AT_ONCE, |lasted| now + self.state.backoff(lasted) / 2);
@@ -565,6 +580,7 @@ impl Model<'_> {
         let unread = std::mem::take(&mut self.state.unread);
         require!(Accounted, count == unread.len(), "{count} were dropped, of {unread:?}");
         self.state.posted.retain(|id| !unread.contains(id));
+        self.state.from_outside.clear();
 
         let gives_up = std::mem::take(&mut self.state.gives_up_messages);
         let has_reason = match reason {

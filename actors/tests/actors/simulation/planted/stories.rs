@@ -295,6 +295,24 @@ fn the_oracle_rejects_a_wrong_backoff_from_own_messages() {
     recovers(long().send()).assert_valid();
     recovers(long().send().pass(200)).breaks(Rule::OnTime);
 
+    // There is none while a message from outside is unread, whenever that was sent.
+    let sent_in_backoff = || long().send().spin();
+    let sent_in_step = || {
+        let refilled = twice().pass(100).start().send_to_self().succeed(Step::Start);
+        refilled.begin().send().fail(Step::Message)
+    };
+    for story in [&sent_in_backoff as &dyn Fn() -> Story, &sent_in_step] {
+        recovers(story()).assert_valid();
+        let late = recovers(story().pass(100)).then(Running(0));
+        let violation = check(&late.history).unwrap_err();
+        assert!(violation.detail.contains("from outside is unread"), "{violation:?}");
+    }
+
+    // What a handler sends causes none.
+    let resent = || once().restart().begin().send_to_self().fail(Step::Message);
+    recovers(resent()).assert_valid();
+    recovers(resent().pass(50)).breaks(Rule::OnTime);
+
     // Messages from outside cause none.
     let refilled = || once().restart().begin().send().fail(Step::Message);
     recovers(refilled()).assert_valid();
