@@ -183,17 +183,14 @@ impl<A: Actor> Set<A> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn push(&self, state: &mut State<A>, envelope: SharedEnvelope<A>) -> Result<(), CallError> {
         if state.inbox.len() >= self.settings.mailbox_capacity {
             return Err(self.count_rejection(CallError::MailboxFull));
         }
         // No caller has to wait for a backoff, whoever it is.
-        let is_send = envelope.kind() == Kind::Send;
-        let sender = if is_send { state.activation.sender() } else { Sender::Outside };
-        if is_send && let Some(streaks) = &mut state.streaks {
-            streaks.record_send(sender);
-        }
+        let sender =
+            if envelope.kind() == Kind::Send { record_send(state) } else { Sender::Outside };
         state.inbox.push(envelope, sender);
         Ok(())
     }
@@ -219,4 +216,14 @@ impl<A: Actor> Set<A> {
             false
         });
     }
+}
+
+/// Records that a one-way message is accepted, and returns who has sent it.
+#[inline(never)]
+fn record_send<A: Actor>(state: &mut State<A>) -> Sender {
+    let sender = state.activation.sender();
+    if let Some(streaks) = &mut state.streaks {
+        streaks.record_send(sender);
+    }
+    sender
 }
