@@ -88,8 +88,6 @@ pub(crate) struct Model {
     pub(crate) claims: Vec<Claim>,
     /// Requests that wait, and their workers.
     pub(crate) waiting: VecDeque<(usize, usize)>,
-    /// Those of them that were sent to the back, and are out of the line until they are polled.
-    dismissed: Vec<usize>,
     /// By the worker's number.
     pub(crate) ended_workers: Vec<bool>,
     pub(crate) is_closed: bool,
@@ -225,7 +223,6 @@ impl Model {
 
     /// Returns what the request that is first in line gets now, if it gets anything.
     pub(crate) fn next_answer(&mut self) -> Option<(usize, Answer)> {
-        self.dismissed.clear();
         let ended = |(_, worker): &(usize, usize)| self.ended_workers[*worker];
         if let Some(at) = self.waiting.iter().position(ended) {
             return self.waiting.remove(at).map(|(request, _)| (request, Answer::WorkerEnded));
@@ -395,14 +392,8 @@ impl Model {
     fn send_to_back(&mut self, worker: usize) {
         let served = self.items.values().filter_map(Self::ready_since).count();
         let line = self.waiting.make_contiguous();
-        let unserved = line.get_mut(served..).unwrap_or_default();
-        let is_rival = |(request, other): &(usize, usize)| {
-            *other != worker && !self.dismissed.contains(request)
-        };
-        if unserved.iter().any(is_rival) {
+        if let Some(unserved) = line.get_mut(served..) {
             unserved.sort_by_key(|(_, other)| *other == worker);
-            let own = unserved.iter().filter(|(_, other)| *other == worker);
-            self.dismissed.extend(own.map(|(request, _)| *request));
         }
     }
 

@@ -70,6 +70,18 @@ fn an_expiry_wakes_one_request_if_no_other_worker_waits() {
 }
 
 #[test]
+fn two_workers_whose_claims_expire_together_both_go_to_the_back() {
+    let queue = Queue::with(2);
+    let workers = ["ann", "bob"].map(|name| queue.worker(name));
+    let _hang = workers.each_ref().map(claim);
+    let mut requests = [0, 0, 1, 1].map(|number| Task::waiting(workers[number].next()));
+    queue.world.jump(RECLAIMED + TICK);
+    let claims = requests.each_mut().map(Task::run);
+    // The first item was offered to bob before his own claim expired.
+    assert_eq!(claims.each_ref().map(Option::is_some), [true, false, true, false]);
+}
+
+#[test]
 fn a_request_that_was_sent_to_the_back_keeps_its_timeout() {
     let queue = Queue::with(1);
     let (ann, bob) = (queue.worker("ann"), queue.worker("bob"));

@@ -83,10 +83,10 @@ impl<K: Key, T> State<K, T> {
             Some(cause) => Outcome::Crashed(format!("the worker lost its lease: {cause}").into()),
             None => Outcome::Crashed("the worker lost its lease".into()),
         };
-        // The worker may hang, and must not get the item again while others wait. If none does, the order cannot change,
-        // so the tasks that share the worker need not wake.
+        // The worker may hang, and must not get the item again while others wait. If none does, the tasks
+        // that share the worker need not wake.
         let worker = claimed.worker;
-        if cause != Some(Cause::Revoked) && self.waiting.has_other_than(worker) {
+        if cause != Some(Cause::Revoked) && self.waiting.must_reorder(worker) {
             self.dismiss_requests(worker);
         }
         self.end_at(id, outcome, at)
