@@ -23,9 +23,9 @@ pub(crate) struct Inbox<A: Actor> {
     rest: VecDeque<SharedEnvelope<A>>,
     /// So many of the oldest messages are known to be one-way. So a failed start does not scan the backlog again.
     known_sends: usize,
-    /// How many messages there are up to the newest one from outside. If that is a call which leaves early, those that
+    /// How many messages there are up to the newest *urgent* one, which `start` has not sent. If that is a call which leaves early, those that
     /// were ahead of it still count.
-    up_to_outside: usize,
+    up_to_urgent: usize,
     /// The oldest comes first.
     stop_requests: Vec<StopRequest>,
 }
@@ -42,7 +42,7 @@ impl<A: Actor> Inbox<A> {
             first: None,
             rest: VecDeque::new(),
             known_sends: 0,
-            up_to_outside: 0,
+            up_to_urgent: 0,
             stop_requests: Vec::new(),
         }
     }
@@ -61,8 +61,8 @@ impl<A: Actor> Inbox<A> {
 
     pub(crate) fn push(&mut self, envelope: SharedEnvelope<A>, sender: Sender) {
         self.append(envelope);
-        if sender == Sender::Outside {
-            self.up_to_outside = self.len();
+        if sender != Sender::OwnStart {
+            self.up_to_urgent = self.len();
         }
     }
 
@@ -80,7 +80,7 @@ impl<A: Actor> Inbox<A> {
             self.rest.push_front(second);
         }
         self.known_sends = 0;
-        self.up_to_outside += 1;
+        self.up_to_urgent += 1;
     }
 
     /// Removes the message at `index`. Every message leaves through this, so that the positions stay right.
@@ -93,8 +93,8 @@ impl<A: Actor> Inbox<A> {
         if index < self.known_sends {
             self.known_sends -= 1;
         }
-        if index < self.up_to_outside {
-            self.up_to_outside -= 1;
+        if index < self.up_to_urgent {
+            self.up_to_urgent -= 1;
         }
         for request in &mut self.stop_requests {
             if index < request.messages_ahead {
@@ -116,15 +116,15 @@ impl<A: Actor> Inbox<A> {
         self.take_oldest(self.len())
     }
 
-    /// Returns whether a message from outside may be unread.
-    pub(crate) fn has_outside_message(&self) -> bool {
-        self.up_to_outside > 0
+    /// Returns whether a message that `start` has not sent may be unread.
+    pub(crate) fn has_urgent_message(&self) -> bool {
+        self.up_to_urgent > 0
     }
 
     /// Removes the messages that have a caller. There must be no request to stop.
     pub(crate) fn take_calls(&mut self) -> Vec<SharedEnvelope<A>> {
         debug_assert!(!self.has_stop_request());
-        let up_to_outside = self.up_to_outside;
+        let up_to_urgent = self.up_to_urgent;
         let unknown = self.known_sends..self.len();
         let newest_first = Vec::from_iter(unknown.rev().filter_map(|index| self.remove(index)));
         let mut calls = Vec::new();
@@ -135,8 +135,8 @@ impl<A: Actor> Inbox<A> {
             }
         }
         self.known_sends = self.len();
-        // Every call is from outside.
-        self.up_to_outside = up_to_outside - calls.len();
+        // No call counts as sent by `start`.
+        self.up_to_urgent = up_to_urgent - calls.len();
         calls
     }
 

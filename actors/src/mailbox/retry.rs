@@ -92,7 +92,7 @@ impl Streaks {
         }
     }
 
-    /// Records the failure of a message that has left only the key's own messages unread. Returns for how long
+    /// Records the failure of a message that has left only messages from `start` unread. Returns for how long
     /// messages have been failing, or `None` if the inbox is shorter than at the previous failure.
     pub(crate) fn extend_messages(&mut self, now: Instant) -> Option<Duration> {
         let since = self.messages.take().and_then(MessageStreak::after_message).map(|it| it.since);

@@ -128,11 +128,11 @@ impl<A: Actor> Set<A> {
             return for_timer;
         }
 
-        // Unread messages need one at once, unless they are all its own, and `start` replaces each that fails.
+        // Unread messages need one at once, unless `start` has sent them all, and replaces each that fails.
         if step != Step::Message {
             return None;
         }
-        if state.inbox.has_outside_message() {
+        if state.inbox.has_urgent_message() {
             streaks.forget_messages();
             return None;
         }

@@ -449,7 +449,6 @@ fn an_actor_whose_start_sends_it_a_failing_message_backs_off() {
             send_to_self(fail_slowly()),
             send_to_self(fail_slowly()).then(send_to_self(fail_slowly())),
             send_to_self(fail_slowly()).then(send_to_self(Act::Nothing)),
-            send_to_self(send_to_self(fail_slowly()).then(fail_slowly())),
         ] {
             let origin = Instant::now();
             let actors = a_minute_after_a_failure(start).await;
@@ -505,6 +504,18 @@ fn a_finite_backlog_is_not_delayed_if_start_sends_a_message_or_each_failure_is_r
             });
         }
     }
+}
+
+#[test]
+fn a_finite_backlog_that_a_handler_has_sent_is_not_delayed() {
+    paused(async {
+        let actors = probes();
+        actors.shared().script("a", Step::Start, send_to_self(Act::Nothing));
+        let failures = (0..100).fold(Act::Nothing, |act, _| act.then(send_to_self(fail_slowly())));
+        actors.send("a", failures.then(send_to_self(Act::Note(1)))).unwrap();
+        sleep(ms(110)).await;
+        assert_eq!(actors.shared().notes("a"), [1]);
+    });
 }
 
 #[test]

@@ -105,8 +105,8 @@ struct State {
     posted: BTreeSet<u32>,
     /// The accepted one-way messages among them.
     unread: BTreeSet<u32>,
-    /// Those of them that the key has not sent itself.
-    from_outside: BTreeSet<u32>,
+    /// Those of them that its `start` has not sent.
+    urgent: BTreeSet<u32>,
     /// Those that were unread when the last call was posted. They may need no backoff even if that call has left.
     ahead_of_call: BTreeSet<u32>,
     /// The last message that the key has sent itself.
@@ -181,9 +181,9 @@ impl State {
         self.running.as_ref().is_some_and(stays)
     }
 
-    /// Returns whether a message from outside waits for a successor, although `start` has not failed.
+    /// Returns whether an urgent message waits for a successor, although `start` has not failed.
     fn owes_a_successor(&self) -> bool {
-        self.retry.is_some() && self.start_fails_since.is_none() && !self.from_outside.is_empty()
+        self.retry.is_some() && self.start_fails_since.is_none() && !self.urgent.is_empty()
     }
 
     /// Returns the time by which the key must have its next event.
@@ -322,10 +322,12 @@ impl Model<'_> {
         require!(Local, is_local, "it has accepted a message");
         self.state.unread.insert(id);
         if self.state.own_message != Some(id) {
-            self.state.from_outside.insert(id);
+            self.state.urgent.insert(id);
             self.state.newest_send = self.now;
         } else if self.running()?.step == Some(Step::Start) {
             self.state.change_spins(|spin| Some(Spin { surplus: spin.surplus + 1, ..spin }));
+        } else {
+            self.state.urgent.insert(id);
         }
         Ok(())
     }
@@ -375,7 +377,7 @@ impl Model<'_> {
         let is_posted = self.state.posted.remove(&id);
         require!(Accounted, is_posted, "a message has begun after it was dropped");
         self.state.unread.remove(&id);
-        self.state.from_outside.remove(&id);
+        self.state.urgent.remove(&id);
 
         let slack = self.history.slack();
         let is_in_time = self.now <= self.state.half_grace.saturating_add(slack);
@@ -545,7 +547,7 @@ impl Model<'_> {
         let possible = lasted(self.state.possible_spin).filter(|_| !self.state.unread.is_empty());
         self.state.fail_message(now);
         let has_call = self.has_call();
-        let has_send = !self.state.from_outside.is_empty();
+        let has_send = !self.state.urgent.is_empty();
         if has_call || has_send {
             self.note(Situation::CallOverridesOwnMessages, has_call && possible.is_some());
             self.note(Situation::SendOverridesOwnMessages, has_send && certain.is_some());
@@ -580,7 +582,7 @@ impl Model<'_> {
         let unread = std::mem::take(&mut self.state.unread);
         require!(Accounted, count == unread.len(), "{count} were dropped, of {unread:?}");
         self.state.posted.retain(|id| !unread.contains(id));
-        self.state.from_outside.clear();
+        self.state.urgent.clear();
 
         let gives_up = std::mem::take(&mut self.state.gives_up_messages);
         let has_reason = match reason {
