@@ -32,7 +32,7 @@ impl OnTimeout {
         match self {
             Self::Wake(waker) => drop(WakeOnDrop::new(waker)),
             Self::Withdraw { owner, place, request } => {
-                _ = panics::catch(move || owner.withdraw(place, request))
+                _ = panics::catch(move || owner.withdraw(place, request));
             }
         }
     }

@@ -126,10 +126,11 @@ fn a_thread_that_takes_over_the_wait_of_a_task_is_not_withdrawn_unnoticed() {
 /// The sweep has taken the request's timeout when an earlier one's waker lets a thread take over.
 #[test]
 fn a_thread_that_takes_over_a_wait_as_that_times_out_returns() {
+    type Answer = Result<Lease<u64>, AcquireError>;
     struct TakeOver {
         request: Mutex<Option<Acquire<u64>>>,
         task: Arc<Wakes>,
-        thread: Mutex<Option<JoinHandle<Result<Lease<u64>, AcquireError>>>>,
+        thread: Mutex<Option<JoinHandle<Answer>>>,
     }
     impl Wake for TakeOver {
         fn wake(self: Arc<Self>) {

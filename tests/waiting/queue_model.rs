@@ -177,7 +177,7 @@ fn the_wait_queue_agrees_with_its_model() {
                 (4, _) => pair.visit_new(&mut shared),
                 (5, _) => shared.waiters.store.shrink(),
                 (6..10, _) if !shared.left.is_empty() => {
-                    shared.collect(random.usize(..shared.left.len()))
+                    shared.collect(random.usize(..shared.left.len()));
                 }
                 (10.., _) => {
                     let ask = Ask { number, granted, since: shared.now };

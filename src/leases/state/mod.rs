@@ -27,5 +27,5 @@ pub(super) mod unshared;
 
 pub(super) use anchor::{Anchored, Anchors};
 pub(super) use holder::{HolderState, Tenure};
-pub(super) use leases::LeasesState;
+pub(super) use leases::{IfExpired, LeasesState};
 pub(super) use tenure::storage::WeakTenure;
