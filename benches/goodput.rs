@@ -83,10 +83,10 @@ impl Service {
             Side::Leases => self.serve(side, self.holder.acquire(1).timeout(TIMEOUT).await).await,
             Side::KeyedLock => self.serve(side, self.lock.lock(1).timeout(TIMEOUT).await).await,
             Side::Semaphore => {
-                self.serve(side, timeout(TIMEOUT, self.semaphore.acquire()).await).await
+                self.serve(side, timeout(TIMEOUT, self.semaphore.acquire()).await).await;
             }
             Side::Permits => {
-                self.serve(side, self.holder.permit(2, PERMITS).timeout(TIMEOUT).await).await
+                self.serve(side, self.holder.permit(2, PERMITS).timeout(TIMEOUT).await).await;
             }
         }
     }
@@ -110,7 +110,7 @@ impl Service {
             cx.waker().wake_by_ref();
             Poll::Pending
         })
-        .await
+        .await;
     }
 }
 
