@@ -108,7 +108,7 @@ impl Service {
                 spin_loop();
             }
             cx.waker().wake_by_ref();
-            Poll::Pending
+            Poll::<()>::Pending
         })
         .await;
     }
