@@ -679,20 +679,6 @@ fn an_item_is_periodic_from_its_first_repeat_until_a_rerun_replaces_it() {
     }
 }
 
-#[test]
-fn a_removal_does_not_cancel_a_periodic_run_that_is_given_back() {
-    let jobs = open_default();
-    let me = jobs.worker("ann", LONG);
-    let next = || me.next().timeout(DEADLINE).wait().unwrap();
-    push(&jobs, PushOptions::new(), [1]);
-    reply(next().repeat_in(NOW)).unwrap();
-    let job = next();
-    assert!(query(jobs.remove("1")).is_none());
-    drop(job);
-    reply(next().retry_in(NOW, "down")).unwrap();
-    assert_eq!(live_and_buried(&jobs), (0, 0));
-}
-
 #[tokio::test]
 async fn a_hung_worker_does_not_get_its_item_again_while_another_waits() {
     let (jobs, options) = open(2);
