@@ -54,6 +54,11 @@ pub(crate) fn wake_all(wakers: impl IntoIterator<Item = Waker>) {
     wakers.into_iter().for_each(run);
 }
 
+/// Wakes waiters in order, each as a [`WakeOnDrop`] does.
+pub(crate) fn wake_tasks(wakers: Vec<Waker>) {
+    wakers.into_iter().for_each(wake_task);
+}
+
 /// Wakes a waiter when it is dropped. So the waiter is woken even if the code in between panics.
 #[must_use = "dropped under a lock, it would run code of the user's there"]
 pub(crate) struct WakeOnDrop(Option<Waker>);

@@ -9,7 +9,7 @@ use crate::sync::Lock;
 use crate::sync::atomic::{AtomicU64, Ordering, fence};
 use crate::sync::std_arc::Arc;
 use crate::sync::std_once::OnceLock;
-use crate::sync::wake::WakeOnDrop;
+use crate::sync::wake::{WakeOnDrop, wake_tasks};
 use crate::threads::alarm::Alarm;
 
 /// Set in the tick of the standing timer until the alarm was checked for it. Such a tick looks late, so no thread relies
@@ -143,7 +143,7 @@ impl Timers {
         self.note_next(&wakers);
         drop(wakers);
         drop(first.map(WakeOnDrop::new));
-        others.into_iter().map(WakeOnDrop::new).for_each(drop);
+        wake_tasks(others);
         // Last, so that a queue has withdrawn the waiters that have timed out before a scan hands their key over.
         drop(standing.cloned().map(WakeOnDrop::new));
         // At the end of the clock, a missing timer looks due.

@@ -50,5 +50,5 @@ pub(crate) use queue::{Dequeued, MaxWaiters, WaitQueue};
 pub(crate) use signal::{RollCalls, Signal};
 pub(crate) use store::DenseStore;
 pub(crate) use waiters::{
-    Entry, NotGranted, Place, Polled, Request, Store, Ticket, Waiters, to_index,
+    Entry, NotGranted, Parked, Place, Polled, Request, Store, Ticket, Waiters, to_index,
 };

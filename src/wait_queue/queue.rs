@@ -82,7 +82,13 @@ impl<R: Request> WaitQueue<R> {
 
     /// Appends a waiter.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(crate) fn push(&mut self, waiters: &mut Waiters<R>, request: R, waker: Waker) -> Ticket {
+    pub(crate) fn push(
+        &mut self,
+        waiters: &mut Waiters<R>,
+        request: R,
+        waker: Waker,
+        now: u64,
+    ) -> Ticket {
         let serial = waiters.serial.wrapping_add(1);
         waiters.serial = serial;
         waiters.queued += 1;
@@ -99,7 +105,7 @@ impl<R: Request> WaitQueue<R> {
         });
         if self.is_empty() {
             self.first = index;
-            self.roll_calls = RollCalls::since(request.since());
+            self.roll_calls = RollCalls::since(now);
         } else {
             waiters.linked(self.last).next = index;
         }
@@ -133,7 +139,7 @@ impl<R: Request> WaitQueue<R> {
             if let Some(ticks) = first.signal.offer(now, first.request.granted_for()) {
                 return Some((first.request, ticks));
             }
-            on_skip(self.pop(waiters, NotGranted::Skipped)?);
+            on_skip(self.remove(waiters, Ticket::new(self.first, 0), NotGranted::Skipped));
         }
         None
     }
@@ -178,12 +184,13 @@ impl<R: Request> WaitQueue<R> {
         now: u64,
     ) -> Vec<Waker> {
         let mut wakers = Vec::new();
-        let Some(roll_call) = self.roll_calls.begin(now, granted) else { return wakers };
-        let mut index = self.first;
-        for _ in 0..self.len {
-            let waiter = waiters.linked(index);
-            wakers.extend(roll_call.call(&mut waiter.signal, waiter.request.granted_for()));
-            index = waiter.next;
+        if self.roll_calls.begin(now, granted) {
+            let mut index = self.first;
+            for _ in 0..self.len {
+                let waiter = waiters.linked(index);
+                wakers.extend(waiter.signal.call(now, waiter.request.granted_for()));
+                index = waiter.next;
+            }
         }
         wakers
     }
@@ -201,10 +208,12 @@ impl<R: Request> WaitQueue<R> {
         }
     }
 
-    /// Takes the first waiter out, without an offer.
+    /// Takes all waiters out, without an offer, and appends their wakers.
     #[cold]
-    pub(crate) fn pop(&mut self, waiters: &mut Waiters<R>, why: NotGranted) -> Option<Dequeued<R>> {
-        (!self.is_empty()).then(|| self.remove(waiters, Ticket::new(self.first, 0), why))
+    pub(crate) fn drain(&mut self, waiters: &mut Waiters<R>, why: NotGranted, to: &mut Vec<Waker>) {
+        while !self.is_empty() {
+            to.extend(self.remove(waiters, Ticket::new(self.first, 0), why).waker);
+        }
     }
 
     /// Takes a [queued](Waiters::queued) waiter out, without an offer.

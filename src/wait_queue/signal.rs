@@ -52,6 +52,15 @@ impl Signal {
             _ => Some(granted),
         }
     }
+
+    /// Includes the waiter in a roll call. Returns its waker to wake after the unlock, unless it was woken already.
+    pub(crate) fn call(&mut self, now: u64, granted: u64) -> Option<Waker> {
+        // One tick less than a term and a margin, so that collecting such an offer always renews it to a whole lease.
+        let patience = granted.saturating_sub(margin(granted) + 1).max(1);
+        // The first roll call that it has not answered counts.
+        let due = if self.due() == NEVER { now.saturating_add(patience) } else { self.due() };
+        mem::replace(self, Self::Woken { due }).into_waker()
+    }
 }
 
 /// When a queue has last begun a roll call, had an answer, or got its first waiter.
@@ -67,13 +76,13 @@ impl RollCalls {
         Self { active_at: now }
     }
 
-    /// Returns a roll call of all waiters of the queue, unless it is too soon. `granted` is that of the missed offer.
-    pub(crate) fn begin(&mut self, now: u64, granted: u64) -> Option<RollCall> {
-        if now.saturating_sub(self.active_at) < margin(granted) {
-            return None;
+    /// Begins a roll call, or returns `false` if it is too soon. `granted` is that of the missed offer.
+    pub(crate) fn begin(&mut self, now: u64, granted: u64) -> bool {
+        let is_time = now.saturating_sub(self.active_at) >= margin(granted);
+        if is_time {
+            self.active_at = now;
         }
-        self.active_at = now;
-        Some(RollCall { now })
+        is_time
     }
 
     /// Stores the waker of a waiter that is being polled. Returns its former one, to drop after the unlock.
@@ -82,24 +91,5 @@ impl RollCalls {
             self.active_at = self.active_at.max(now);
         }
         mem::replace(signal, Signal::Parked(waker)).into_waker()
-    }
-}
-
-/// One round of wake-ups.
-pub(crate) struct RollCall {
-    now: u64,
-}
-
-impl RollCall {
-    /// Calls a waiter. Returns its waker to wake after the unlock, unless it was woken already.
-    pub(crate) fn call(&self, signal: &mut Signal, granted: u64) -> Option<Waker> {
-        // One tick less than a term and a margin, so that collecting such an offer always renews it to a whole lease.
-        let patience = granted.saturating_sub(margin(granted) + 1).max(1);
-        // The first roll call that it has not answered counts.
-        let due = match signal.due() {
-            NEVER => self.now.saturating_add(patience),
-            due => due,
-        };
-        mem::replace(signal, Signal::Woken { due }).into_waker()
     }
 }

@@ -16,9 +16,6 @@ pub(crate) trait Request: Copy {
 
     /// Returns for how long its lease is granted.
     fn granted_for(&self) -> u64;
-
-    /// Returns when it has begun to wait.
-    fn since(&self) -> u64;
 }
 
 /// Names a waiter until it is collected. The lower 31 bits are the index of its entry, and the upper half is a serial number.
@@ -106,6 +103,9 @@ pub(crate) enum Polled {
     /// It has an outcome to collect.
     Left,
 }
+
+/// The former waker of a waiter that was parked, or the new one if it has left its queue. Drop it after the unlock.
+pub(crate) type Parked = Result<Option<Waker>, Waker>;
 
 pub(crate) struct Waiters<R: Request> {
     pub(crate) store: R::Store,

@@ -16,7 +16,6 @@ use crate::support::stalls;
 struct Ask {
     number: u32,
     granted: u64,
-    since: u64,
 }
 
 impl Request for Ask {
@@ -25,10 +24,6 @@ impl Request for Ask {
 
     fn granted_for(&self) -> u64 {
         self.granted
-    }
-
-    fn since(&self) -> u64 {
-        self.since
     }
 }
 
@@ -62,7 +57,7 @@ impl Pair {
         if self.model.is_empty() {
             self.active_at = shared.now;
         }
-        let ticket = self.real.push(&mut shared.waiters, ask, shared.waker.clone());
+        let ticket = self.real.push(&mut shared.waiters, ask, shared.waker.clone(), shared.now);
         self.model.push(Queued { ticket, ask, due: None, is_visited: false });
     }
 
@@ -93,6 +88,13 @@ impl Pair {
         let removed = self.real.remove(&mut shared.waiters, ticket, NotGranted::TimedOut);
         assert_eq!((removed.request, removed.waker.is_some()), (ask, due.is_none()));
         shared.left.push((ticket, Err(NotGranted::TimedOut)));
+    }
+
+    fn drain(&mut self, shared: &mut Shared) {
+        let mut wakers = Vec::new();
+        self.real.drain(&mut shared.waiters, NotGranted::Closed, &mut wakers);
+        assert_eq!(wakers.len(), self.model.iter().filter(|it| it.due.is_none()).count());
+        shared.left.extend(self.model.drain(..).map(|it| (it.ticket, Err(NotGranted::Closed))));
     }
 
     fn poll(&mut self, shared: &mut Shared, at: usize) {
@@ -175,12 +177,13 @@ fn the_wait_queue_agrees_with_its_model() {
                 (3, Some(at)) => pair.poll(&mut shared, at),
                 (4, _) if random.u8(..4) == 0 => pair.call_roll(&mut shared, granted),
                 (4, _) => pair.visit_new(&mut shared),
+                (5, _) if random.u8(..50) == 0 => pair.drain(&mut shared),
                 (5, _) => shared.waiters.store.shrink(),
                 (6..10, _) if !shared.left.is_empty() => {
                     shared.collect(random.usize(..shared.left.len()));
                 }
                 (10.., _) => {
-                    let ask = Ask { number, granted, since: shared.now };
+                    let ask = Ask { number, granted };
                     pair.push(&mut shared, ask);
                 }
                 _ => {}

@@ -384,7 +384,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             holder: slot.holder_of(word.stamp()),
             token: slot::token(slot.identity(), word.stamp()),
             retry_after: self.rate.duration_ceil(left),
-            waiters: if word.is_waited() { queues.len_of(slot.identity()) } else { 0 },
+            waiters: if word.is_waited() { queues.lock().len_of(slot.identity()) } else { 0 },
         }
     }
 }

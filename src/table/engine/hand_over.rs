@@ -23,7 +23,7 @@ use crate::key::Key;
 use crate::sync::pin::Pinned;
 use crate::sync::seq_cst;
 use crate::sync::std_arc::Arc;
-use crate::sync::wake::WakeOnDrop;
+use crate::sync::wake::{WakeOnDrop, wake_tasks};
 use crate::table::engine::insert::NoSlot;
 use crate::table::engine::shard::{Ctx, Shard};
 use crate::table::events::ended::{EndCause, EndEvent};
@@ -307,7 +307,7 @@ impl<K: Key> Shard<K> {
         ctx: &Ctx<'_, K, S>,
     ) {
         let mut made_room = false;
-        while self.queues.lock().is_orphan(orphan.serial) {
+        while self.queues.lock().find_orphan(orphan.serial).is_some() {
             let found = match self.find_or_insert(hash, key, &ctx.refreshed()) {
                 Ok(found) => found,
                 Err(NoSlot::Full) if !made_room => {
@@ -376,7 +376,7 @@ impl<K> Drop for Orphaned<'_, K> {
         let dissolved = self.shard.queues.lock().dissolve(self.serial);
         if let Some((_key, signals)) = dissolved {
             self.shard.queues.remove_orphan();
-            signals.into_iter().map(WakeOnDrop::new).for_each(drop);
+            wake_tasks(signals);
         }
     }
 }

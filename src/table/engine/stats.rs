@@ -15,7 +15,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Reads all metrics except `longest_held`, which takes a scan of every slot.
     pub(crate) fn read_stats(&self) -> Stats {
         Stats {
-            waiting: self.shards.iter().map(|shard| shard.queues.lock().len() as u64).sum(),
+            waiting: self.shards.iter().map(|it| it.queues.lock().waiters.len() as u64).sum(),
             source: SourceId(Some(self.id)),
             ..Stats::read(&self.stripes, self.rate)
         }

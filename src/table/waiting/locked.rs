@@ -4,7 +4,7 @@ use core::ops::DerefMut;
 
 use crate::sync::Lock;
 use crate::sync::atomic::{AtomicU64, Ordering};
-use crate::sync::wake::WakeOnDrop;
+use crate::sync::wake::wake_tasks;
 use crate::table::waiting::queues::Queues;
 
 /// The queues of a shard, and how many of them have lost their slot.
@@ -47,12 +47,6 @@ impl LockedQueues {
         self.orphans.fetch_sub(1, Ordering::Release);
     }
 
-    /// Returns the number of waiters for the resource in a slot.
-    #[inline]
-    pub(crate) fn len_of(&self, identity: u64) -> usize {
-        self.lock().len_of(identity)
-    }
-
     /// Returns the memory that the queues take, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         size_of::<Self>() + self.lock().bytes()
@@ -62,7 +56,7 @@ impl LockedQueues {
     pub(crate) fn close(&self) {
         let (signals, keys) = self.lock().close();
         keys.iter().for_each(|_| self.remove_orphan());
-        signals.into_iter().map(WakeOnDrop::new).for_each(drop);
+        wake_tasks(signals);
     }
 }
 
@@ -70,6 +64,6 @@ impl Drop for LockedQueues {
     fn drop(&mut self) {
         // Futures that do not keep their table find that it is gone.
         let (signals, _keys) = self.queues.get_mut().close();
-        signals.into_iter().map(WakeOnDrop::new).for_each(drop);
+        wake_tasks(signals);
     }
 }

@@ -4,7 +4,7 @@ use core::mem::{self, ManuallyDrop};
 use core::task::Waker;
 
 use super::semaphores::StoredKey;
-use crate::sync::wake::WakeOnDrop;
+use crate::sync::wake::{WakeOnDrop, wake_tasks};
 
 /// So many tasks are woken without an allocation.
 const INLINE_WAKERS: usize = 8;
@@ -30,7 +30,7 @@ pub(super) struct Wakers {
     len: usize,
     /// Without drop glue, which would check each one.
     inline: ManuallyDrop<[Option<Waker>; INLINE_WAKERS]>,
-    others: Vec<Waker>,
+    pub(super) others: Vec<Waker>,
 }
 
 impl Wakers {
@@ -44,11 +44,6 @@ impl Wakers {
             self.others.extend(waker);
         }
     }
-
-    #[cold]
-    fn wake_others(&mut self) {
-        mem::take(&mut self.others).into_iter().map(WakeOnDrop::new).for_each(drop);
-    }
 }
 
 impl Drop for Wakers {
@@ -58,7 +53,7 @@ impl Drop for Wakers {
             drop(waker.take().map(WakeOnDrop::new));
         }
         if !self.others.is_empty() {
-            self.wake_others();
+            wake_tasks(mem::take(&mut self.others));
         }
     }
 }

@@ -37,11 +37,6 @@ impl Request for PermitWaiter {
     fn granted_for(&self) -> u64 {
         self.request.term
     }
-
-    #[inline(always)]
-    fn since(&self) -> u64 {
-        self.since
-    }
 }
 
 type PermitSlot = Entry<PermitWaiter>;
