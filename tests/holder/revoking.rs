@@ -8,6 +8,7 @@ use leasehold::clock::ManualClock;
 use leasehold::table::{HolderId, Revoke};
 use leasehold::{Cause, Lease, Leases, RevokeError};
 
+use crate::support::erased::on_clock;
 use crate::support::pausing::{Pausing, has_paused, pause_at};
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
 
@@ -174,14 +175,17 @@ fn a_takeover_succeeds_although_the_former_holder_releases_at_once() {
 
 #[test]
 fn a_renewal_that_was_paused_fails_after_a_revocation_has_found_the_lease_expired() {
-    let clock = ManualClock::new();
-    let leases = Leases::<u64>::builder().clock(Pausing(clock.clone())).sweep_by_hand().build();
-    let mut lease = leases.holder("ann", TERM).acquire(1).wait().unwrap();
-    clock.advance(TERM / 2);
-    pause_at(0, move || {
-        clock.advance(RECLAIMED);
-        assert_eq!(leases.revoke(1, Duration::ZERO).wait(), Err(RevokeError::NotHeld));
-    });
-    assert!(lease.renew().is_err());
-    assert!(has_paused());
+    for is_in_table in [false, true] {
+        let clock = ManualClock::new();
+        let table = on_clock(Pausing(clock.clone())).sweep_by_hand().build().unwrap();
+        let leases = Leases::with_distant_deadlines(&table, !is_in_table);
+        let mut lease = leases.holder("ann", TERM).acquire(1).wait().unwrap();
+        clock.advance(TERM / 2);
+        pause_at(0, move || {
+            clock.advance(RECLAIMED);
+            assert_eq!(leases.revoke(1, Duration::ZERO).wait(), Err(RevokeError::NotHeld));
+        });
+        assert!(lease.renew().is_err());
+        assert!(has_paused());
+    }
 }

@@ -5,7 +5,9 @@
 
 use std::time::Duration;
 
+use crate::support::pausing::{Pausing, has_paused, pause_at};
 use crate::support::table::*;
+use leasehold::clock::ManualClock;
 use leasehold::table::{Lost, NotHeld, RenewError, Revoke, Status};
 
 #[test]
@@ -161,4 +163,21 @@ fn a_lease_closes_and_ends_across_the_replacement_of_its_page() {
     assert!(table.try_acquire(&0, holder(1), TERM).is_err());
     replace_pages(&table, &clock, 10_000);
     assert_eq!(lease.release(), Ok(()));
+}
+
+#[test]
+fn a_renewal_that_was_paused_fails_after_a_revocation_has_found_the_lease_expired() {
+    for how in [Revoke::Now, Revoke::After(SEC)] {
+        let clock = ManualClock::new();
+        let table = on_clock(Pausing(clock.clone())).sweep_by_hand().build().unwrap();
+        let lease = table.try_acquire(&1, holder(1), TERM).unwrap();
+        clock.advance(TERM / 2);
+        let revoker = table.clone();
+        pause_at(0, move || {
+            clock.advance(TERM / 2 + SEC);
+            assert_eq!(revoker.revoke(&1, how), Err(NotHeld));
+        });
+        assert_eq!(lease.renew(TERM), Err(RenewError::Lost(Lost::Expired)));
+        assert!(has_paused());
+    }
 }

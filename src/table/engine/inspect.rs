@@ -11,6 +11,7 @@ use crate::error::NotHeld;
 use crate::id::{HolderId, Token};
 use crate::key::Key;
 use crate::table::engine::hand_over::HandOverFrom;
+use crate::table::engine::shard::Ctx;
 use crate::table::engine::state::Engine;
 use crate::table::events::ended::EndCause;
 use crate::table::store::cursor::Cursor;
@@ -154,6 +155,36 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         }
     }
 
+    /// Like [`inspect`](Self::inspect), for a caller that [is about to revoke](Self::find_to_revoke) the lease.
+    pub(crate) fn inspect_to_revoke(&self, key: &K) -> Option<LeaseInfo> {
+        let hash = Hash::of(&self.hasher, key);
+        let pinned = self.pin();
+        Some(self.find_to_revoke(hash, key, &self.ctx(self.clock.now(), &pinned))?.1)
+    }
+
+    /// Returns the valid lease on a resource. Otherwise no renewal succeeds any more, even one that has read the clock in time.
+    fn find_to_revoke<'g, Q: Eq + ?Sized>(
+        &self,
+        hash: Hash,
+        key: &Q,
+        ctx: &Ctx<'g, K, S>,
+    ) -> Option<(SlotRef<'g, K>, LeaseInfo)>
+    where
+        K: Borrow<Q>,
+    {
+        loop {
+            let found @ SlotRef { page, slot, word, .. } = self.shard(hash).find(hash, key, ctx)?;
+            if let Some(info) = self.info(&found, ctx.now) {
+                return Some((found, info));
+            }
+            // Record the expiry, as the holder's own check would. If that fails, a renewal may have come first.
+            match word.renew(word.stamp(), page.time(ctx.now), 0) {
+                RenewStep::Expire(next) if slot.transition(word, next).is_err() => {}
+                _ => return None,
+            }
+        }
+    }
+
     /// Revokes the lease on a resource. Returns the lease as it was if it is over now, or as it is if it is closing.
     pub(crate) fn revoke<Q>(&self, key: &Q, how: Revoke) -> Result<LeaseInfo, NotHeld>
     where
@@ -179,9 +210,9 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         loop {
             let now = self.clock.now();
             let ctx = self.ctx(now, &pinned);
-            let found = self.shard(hash).find(hash, key, &ctx).ok_or(NotHeld)?;
+            let valid = self.find_to_revoke(hash, key, &ctx);
+            let (found, info) = valid.filter(|(_, info)| is_meant(info)).ok_or(NotHeld)?;
             let time = found.page.time(now);
-            let info = self.info(&found, now).filter(is_meant).ok_or(NotHeld)?;
             // The resource goes to the first waiter. If another thread changes the word first, decide again.
             if how == Revoke::Now && found.word.is_waited() {
                 let ending = HandOverFrom::Lease(Cause::Revoked);
