@@ -17,6 +17,7 @@
 //! successors puts them on the stack. See "Expiry" in `docs/internals/protocol.md`.
 
 use core::hash::BuildHasher;
+use core::ops::ControlFlow;
 use core::ptr;
 use core::time::Duration;
 
@@ -38,6 +39,7 @@ use crate::table::store::due::NEVER;
 use crate::table::store::hash_range::HashRange;
 use crate::table::store::memory::grant_times;
 use crate::table::store::page::Page;
+use crate::table::store::slot::SLOTS;
 use crate::table::store::steps::count_step;
 use crate::threads::wait_budget::NoWait;
 use crate::timers::driver::RETRY;
@@ -114,6 +116,29 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         self.schedule_bytes
             .store(state.schedules.as_ref().map_or(0, Schedule::bytes), Ordering::Relaxed);
         Ok(swept)
+    }
+
+    /// Ends the expired leases of a table that was never swept, so that its metrics count them. Unlike a sweep, this evicts
+    /// nothing.
+    pub(crate) fn end_expired_unless_swept(&self) {
+        let was_swept = |state: &SweepState<K>| state.schedules.is_some();
+        if self.time.sweeper.is_started()
+            || self.sweep_state.lock().as_deref().is_none_or(was_swept)
+        {
+            return;
+        }
+        let now = self.clock.now();
+        let mut ended = Vec::new();
+        let mut found = Findings { ended: &mut ended, swept: &mut Swept::default() };
+        let _ = self.for_each_page(&mut |page, _| {
+            let pinned = self.pin();
+            let ctx = self.ctx(now, &pinned);
+            let mut visit = self.visit(page, &mut found, &ctx);
+            (0..SLOTS).for_each(|index| _ = visit.check_slot(index));
+            ControlFlow::Continue(())
+        });
+        // A subscription may have begun meanwhile.
+        self.events.deliver_swept(&mut ended, &self.stripes);
     }
 
     /// Returns whether a manual sweep may have scheduled a page before `next` since the sweeper's last sweep. It takes

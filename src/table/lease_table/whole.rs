@@ -125,7 +125,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// | Fields of [`Stats`] | [Alerts](crate::docs::metrics) | On a table |
     /// |---|---|---|
     /// | `grants`, `refusals`, `renewals`, `releases`, `revocations` | | always work. A panic counts as a release, so count restarts in your supervisor |
-    /// | `expirations`, `held` | `LeaseWorkerHangs` | need a [sweeper](crate::docs::table#the-sweeper) |
+    /// | `expirations`, `held` | `LeaseWorkerHangs` | always work. If you sweep the table yourself, they follow your sweeps |
     /// | `renewal_remaining` | `LeaseNearlyLost` | needs `histograms()`, or a [`Leases` on the table](crate::docs::table#waiting-for-a-key) |
     /// | `expiration_delay` | `LeaseSweepsAreLate` | needs a sweeper, and `histograms()` or a `Leases` |
     /// | `longest_held` | | needs `events(..)` or a listener; `subscribe` is not enough |
@@ -133,8 +133,8 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// | `stale` | | counts failed renewals and releases, not overruns: a revoked holder that renews and then drops its guard counts twice. Without a sweeper, it can miss a late release |
     /// | `waits`, `waiting`, `hand_overs`, `wait_duration` | `LeaseRequestsStarve` | count only requests through `Leases` |
     ///
-    /// This reads the counters of each thread, and takes the lock of each shard for a moment. If the table stores when
-    /// leases are granted, it scans every slot.
+    /// This reads the counters of each thread, and takes the lock of each shard for a moment. It scans every slot if the
+    /// table stores when leases are granted, or if it has no [sweeper](crate::docs::table#the-sweeper) and you have never swept it.
     ///
     /// # Example
     ///
@@ -152,6 +152,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// ```
     #[must_use]
     pub fn stats(&self) -> Stats {
+        self.engine.end_expired_unless_swept();
         Stats { longest_held: self.engine.longest_held(), ..self.engine.read_stats() }
     }
 
