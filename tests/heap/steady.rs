@@ -4,6 +4,7 @@
 //! a new key, if the type has keys, and the longest TTL. `LEASEHOLD_FULL=1` makes twenty times as many.
 
 use leasehold::clock::ManualClock;
+use leasehold::{LeasedMap, Leases};
 
 use super::heap;
 use super::rows::{ROWS, Row, Subject};
@@ -126,4 +127,25 @@ fn inv_42_the_heap_is_no_larger_after_ten_times_the_requests() {
         println!();
     }
     assert!(leaks.is_empty(), "{leaks:?}");
+}
+
+#[test]
+fn turnover_of_keys_adds_at_most_a_quarter_to_a_leased_map() {
+    own_process!();
+    for entries in [10_000, 13_000] {
+        let leases = Leases::<u64>::builder().clock(ManualClock::new()).sweep_by_hand().build();
+        let holder = leases.holder("ann", SEC);
+        let lease = |key| holder.acquire(key).wait().unwrap();
+        drop(lease(0));
+        let empty = heap();
+        let map = LeasedMap::<u64, u64>::new(&leases);
+        (0..entries).for_each(|key| _ = map.insert(&lease(key), key));
+        let filled = heap() - empty;
+        for key in 0..10 * entries {
+            assert_eq!(map.remove(&lease(key)), Ok(Some(key)));
+            map.insert(&lease(key + entries), key + entries).unwrap();
+        }
+        let aged = heap() - empty;
+        assert!(aged <= filled + filled / 4, "{entries} entries: {filled} bytes, then {aged}");
+    }
 }
