@@ -13,9 +13,9 @@ use crate::large::pairs;
 use crate::measure::Pace;
 use crate::report::Report;
 use crate::{
-    actors, bursts, busy, calls, cells, claims, convoy, everyday, growth, handover, held, lapse,
-    lasting, million, observed, on_demand, one_off, permits, plain, pool, registry, requests,
-    runner, session_values, tail, transfers, turnover, values,
+    actors, bursts, busy, calls, cells, claims, convoy, everyday, goodput, growth, handover, held,
+    lapse, lasting, million, observed, on_demand, one_off, permits, plain, pool, registry,
+    requests, runner, session_values, tail, transfers, turnover, values,
 };
 
 /// Tells a child process the file of its group. It has the arguments of its parent.
@@ -26,8 +26,8 @@ const CHILD: &str = "LEASEHOLD_GROUP";
 pub(crate) struct Group {
     file: &'static str,
     measure: Measure,
-    /// What the names of the table's cells contain, if the group has any. They include the cells that share their rounds.
-    pub(crate) table_cells: Option<&'static str>,
+    /// What the names of the cells that `--publish` repeats contain, if the group has any.
+    pub(crate) repeated_cells: Option<&'static str>,
 }
 
 #[derive(Clone, Copy)]
@@ -37,23 +37,24 @@ enum Measure {
 }
 
 pub(crate) const GROUPS: &[Group] = &[
-    Group::plain("calls.rs", calls::calls).with_table(),
+    Group::plain("calls.rs", calls::calls).repeated(),
     Group::plain("lasting.rs", lasting::lasting),
     Group::plain("actors.rs", actors::actors),
     Group::plain("on_demand/calls.rs", on_demand::calls::calls),
     Group::plain("on_demand/scaling.rs", on_demand::scaling::scaling),
     Group::plain("on_demand/idle.rs", on_demand::idle::million),
-    Group::plain("held.rs", held::held).with_table_in("_t1/"),
-    Group::plain("tail.rs", tail::tail).with_table(),
-    Group::on_traces("keyed/replay.rs", replay::scenarios),
+    Group::plain("held.rs", held::held).repeated_in("_t1/"),
+    Group::plain("tail.rs", tail::tail).repeated(),
+    Group::on_traces("keyed/replay.rs", replay::scenarios).repeated_in("keyed_typical_"),
     Group::on_traces("keyed/contended.rs", |report, pace, traces| {
         contended::contended(report, pace, traces);
     }),
     Group::plain("keyed/queued.rs", queued::queued),
-    Group::plain("cells.rs", cells::recurring_keys).with_table(),
-    Group::plain("plain.rs", plain::plain).with_table(),
-    Group::plain("observed.rs", observed::observed).with_table(),
-    Group::plain("one_off.rs", one_off::one_off_keys).with_table(),
+    Group::plain("goodput.rs", goodput::goodput),
+    Group::plain("cells.rs", cells::recurring_keys).repeated(),
+    Group::plain("plain.rs", plain::plain).repeated(),
+    Group::plain("observed.rs", observed::observed).repeated(),
+    Group::plain("one_off.rs", one_off::one_off_keys).repeated(),
     Group::plain("everyday/mod.rs", everyday::everyday),
     Group::plain("values.rs", values::values),
     Group::plain("session_values.rs", session_values::session_values),
@@ -62,7 +63,8 @@ pub(crate) const GROUPS: &[Group] = &[
     Group::plain("million.rs", million::idle_leases),
     Group::on_traces("keyed/guarded.rs", |report, pace, traces| {
         guarded::guarded(report, pace, traces);
-    }),
+    })
+    .repeated(),
     Group::plain("keyed/cold.rs", cold::cold),
     Group::plain("requests.rs", requests::requests),
     Group::plain("transfers.rs", transfers::transfers),
@@ -72,13 +74,12 @@ pub(crate) const GROUPS: &[Group] = &[
     Group::plain("handover.rs", handover::handover),
     Group::plain("convoy.rs", convoy::convoys),
     Group::plain("busy.rs", |report, _| busy::busy(report)),
-    Group::plain("growth.rs", growth::growth).with_table_in("grow_max/"),
-    Group::plain("lapse.rs", lapse::lapses).with_table_in("lapse_table_"),
-    Group::plain("large/pairs.rs", pairs::time_in_pools).with_table(),
+    Group::plain("growth.rs", growth::growth).repeated_in("grow_max/"),
+    Group::plain("lapse.rs", lapse::lapses),
+    Group::plain("large/pairs.rs", pairs::time_in_pools),
     Group::plain("keyed/footprint.rs", footprint::footprint),
-    Group::plain("turnover.rs", |report, _| turnover::turnover(report))
-        .with_table_in("turnover_table_"),
-    Group::plain("bursts.rs", bursts::bursts).with_table_in("burst_table_"),
+    Group::plain("turnover.rs", |report, _| turnover::turnover(report)),
+    Group::plain("bursts.rs", bursts::bursts),
 ];
 
 /// What the process of a group has printed.
@@ -96,19 +97,19 @@ impl Output {
 
 impl Group {
     const fn plain(file: &'static str, measure: fn(&Report, Pace)) -> Self {
-        Self { file, measure: Measure::Plain(measure), table_cells: None }
+        Self { file, measure: Measure::Plain(measure), repeated_cells: None }
     }
 
     const fn on_traces(file: &'static str, measure: fn(&Report, Pace, &[Trace])) -> Self {
-        Self { file, measure: Measure::OnTraces(measure), table_cells: None }
+        Self { file, measure: Measure::OnTraces(measure), repeated_cells: None }
     }
 
-    const fn with_table(self) -> Self {
-        self.with_table_in("")
+    const fn repeated(self) -> Self {
+        self.repeated_in("")
     }
 
-    const fn with_table_in(self, substring: &'static str) -> Self {
-        Self { table_cells: Some(substring), ..self }
+    const fn repeated_in(self, substring: &'static str) -> Self {
+        Self { repeated_cells: Some(substring), ..self }
     }
 
     /// Returns the group that this process was started for.
@@ -127,11 +128,11 @@ impl Group {
     }
 
     /// Measures the selected cells in a child process, and prints them under the name of their file.
-    pub(crate) fn run_in_child(self, is_table_only: bool) -> io::Result<Output> {
+    pub(crate) fn run_in_child(self, is_repeated_only: bool) -> io::Result<Output> {
         let start = Instant::now();
         let mut child = Command::new(env::current_exe()?)
             .args(env::args_os().skip(1))
-            .args(is_table_only.then_some("--table"))
+            .args(is_repeated_only.then_some("--repeated"))
             .env(CHILD, self.file)
             .stdout(Stdio::piped())
             .spawn()?;

@@ -12,6 +12,7 @@ mod cells;
 mod claims;
 mod convoy;
 mod everyday;
+mod goodput;
 mod groups;
 mod growth;
 mod handover;
@@ -60,15 +61,16 @@ use report::Report;
 const HELP: &str = "\
 Compares leasehold with other maps, locks and pools, and prints one line per cell.
 
-Usage: ratios [--quick] [--only SUBSTRING] [--table] [--publish | --headline] [--chart FILE]
+Usage: ratios [--quick] [--only SUBSTRING] [--repeated] [--publish | --headline] [--chart FILE]
               [--trace FILE]... [--key-bytes N]
 
   --quick           fewer and shorter rounds: a few minutes, and less steady
   --only SUBSTRING  only the cells with this in their names, say `key1m` or `/dashmap`
-  --table           only the cells of `LeaseTable`, and those that share their rounds
+  --repeated        only the cells that `--publish` repeats: the README's peers of `Leases`, and the calls of
+                    `LeaseTable` with the cells that share their rounds
   --publish         measures the cells that the manual quotes, and rewrites its tables, docs/load.svg and
-                    benches/ratios/results.txt; with `--only` or `--table`, the other cells keep their saved results.
-                    The cells of `--table` run three times, minutes apart, and the pages show their medians
+                    benches/ratios/results.txt; with `--only` or `--repeated`, the other cells keep their saved results.
+                    The cells of `--repeated` run three times, minutes apart, and the pages show their medians
   --headline        only a free key, a guarded request and contended keys, with tables: under two minutes
   --chart FILE      draws the chart of `--publish` or `--headline` into this SVG file
   --trace FILE      replays an access trace instead of a synthetic one: big-endian keys, decompressed with `xz`
@@ -85,8 +87,8 @@ const LEGEND: &str = "\
 # NAME/BASELINE: what `ref_ns` measures; best: the fastest peer in that workload
 # The file above a group of cells describes and measures them.";
 
-/// How often `--publish` measures the table's cells.
-const TABLE_RUNS: usize = 3;
+/// How often `--publish` measures the cells of `--repeated`.
+const RUNS: usize = 3;
 /// The least time between the starts of two such runs, so that they can find the host in different states.
 const RUN_INTERVAL: Duration = Duration::from_secs(120);
 
@@ -100,7 +102,7 @@ enum Mode {
 struct Options {
     mode: Mode,
     only: Option<String>,
-    is_table_only: bool,
+    is_repeated_only: bool,
     is_quick: bool,
     chart: Option<PathBuf>,
     traces: Vec<PathBuf>,
@@ -112,7 +114,7 @@ impl Options {
         let mut options = Self {
             mode: Mode::Cells,
             only: None,
-            is_table_only: false,
+            is_repeated_only: false,
             is_quick: false,
             chart: None,
             traces: Vec::new(),
@@ -122,7 +124,7 @@ impl Options {
         while let Some(argument) = arguments.next()? {
             match argument {
                 Long("quick") => options.is_quick = true,
-                Long("table") => options.is_table_only = true,
+                Long("repeated") => options.is_repeated_only = true,
                 Long("headline") => options.select(Mode::Headline)?,
                 Long("only") => options.only = Some(arguments.value()?.string()?),
                 Long("publish") => options.select(Mode::Publish)?,
@@ -142,7 +144,7 @@ impl Options {
             return Err("`--chart` needs `--publish` or `--headline`".into());
         }
         if options.mode == Mode::Headline && options.is_partial() {
-            return Err("`--only` and `--table` exclude `--headline`".into());
+            return Err("`--only` and `--repeated` exclude `--headline`".into());
         }
         Ok(options)
     }
@@ -156,7 +158,7 @@ impl Options {
     }
 
     fn is_partial(&self) -> bool {
-        self.only.is_some() || self.is_table_only
+        self.only.is_some() || self.is_repeated_only
     }
 
     fn pace(&self) -> Pace {
@@ -187,8 +189,8 @@ impl Options {
         if self.is_quick {
             text += " --quick";
         }
-        if self.is_table_only {
-            text += " --table";
+        if self.is_repeated_only {
+            text += " --repeated";
         }
         if let Some(substring) = &self.only {
             text += &format!(" --only {substring}");
@@ -207,17 +209,17 @@ fn main() -> Result<(), Box<dyn Error>> {
     let traces = options.read_traces()?;
     if let Some(group) = Group::of_this_process() {
         let mut report = options.report();
-        if options.is_table_only {
-            report.substrings.extend(group.table_cells.map(String::from));
+        if options.is_repeated_only {
+            report.substrings.extend(group.repeated_cells.map(String::from));
         }
         group.measure(&report, options.pace(), &traces);
         return Ok(());
     }
     // Before anything is measured, and in every mode, so that a run without `--publish` checks it too.
-    publish::losses::assert_classified();
+    publish::check_markers()?;
     println!("{LEGEND}");
     match options.mode {
-        Mode::Cells => run_groups(options.is_table_only, |_, _| Ok(())),
+        Mode::Cells => run_groups(options.is_repeated_only, |_, _| Ok(())),
         Mode::Publish => run_for_pages(&options),
         Mode::Headline => {
             let cases = keyed::headline(&options.report(), options.pace(), &traces);
@@ -232,12 +234,12 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 /// Runs every selected group, also after one has failed, and passes on the output of those with selected cells.
 fn run_groups(
-    is_table_only: bool,
+    is_repeated_only: bool,
     mut keep: impl FnMut(&Group, &str) -> Result<(), String>,
 ) -> Result<(), Box<dyn Error>> {
     let mut failures = 0;
-    for group in GROUPS.iter().filter(|group| group.table_cells.is_some() || !is_table_only) {
-        let output = group.run_in_child(is_table_only)?;
+    for group in GROUPS.iter().filter(|group| group.repeated_cells.is_some() || !is_repeated_only) {
+        let output = group.run_in_child(is_repeated_only)?;
         failures += usize::from(output.has_failed);
         if !output.text.is_empty() {
             keep(group, &output.text)?;
@@ -249,17 +251,17 @@ fn run_groups(
     Ok(())
 }
 
-/// Runs the selected groups, and then repeats the table's cells. A failure does not stop the later runs.
+/// Runs the selected groups, and then repeats the cells of `--repeated`. A failure does not stop the later runs.
 fn run_for_medians(options: &Options, results: &mut Results) -> Result<(), Box<dyn Error>> {
     let mut outcome = Ok(());
     let mut next_start = Instant::now();
-    for run in 1..=TABLE_RUNS {
-        println!("\n# run {run} of {TABLE_RUNS}");
+    for run in 1..=RUNS {
+        println!("\n# run {run} of {RUNS}");
         thread::sleep(next_start.saturating_duration_since(Instant::now()));
         let start = Instant::now();
-        let of_run = run_groups(options.is_table_only || run > 1, |group, text| {
-            // There is nothing to wait for if `--only` selects none of the table's cells.
-            if !options.is_quick && group.table_cells.is_some_and(|it| text.contains(it)) {
+        let of_run = run_groups(options.is_repeated_only || run > 1, |group, text| {
+            // There is nothing to wait for if `--only` selects no repeated cell.
+            if !options.is_quick && group.repeated_cells.is_some_and(|it| text.contains(it)) {
                 next_start = start + RUN_INTERVAL;
             }
             results.add_group(text);

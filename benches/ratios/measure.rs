@@ -53,9 +53,10 @@ impl Pace {
     };
     /// Fits the headline cases into two minutes.
     pub(crate) const HEADLINE: Self = Self { replayed: 150_000, contended: 40_000, ..Self::FULL };
-    /// Fits all published cells into one run of several minutes.
+    /// Fits all published cells into about a quarter of an hour. A side gets some 50 rounds: the state of the host
+    /// decides more than further rounds would, so the time goes into repeated runs.
     pub(crate) const PUBLISHED: Self = Self {
-        side: Duration::from_millis(300),
+        side: Duration::from_millis(150),
         repetitions: 15,
         one_off_keys: 10_000_000,
         turnovers: 32,

@@ -22,7 +22,7 @@ const KEYS: u64 = 1_000;
 
 pub(crate) fn pool(report: &Report, pace: Pace) {
     // A round must be long enough for the scheduler to settle, and for 1,024 tasks to take several turns.
-    let pace = Pace { side: pace.side / 4, part: pace.part * 5, ..pace };
+    let pace = Pace { side: pace.side / 2, part: pace.part * 5, ..pace };
     for (tasks, micros) in [(1, 0), (64, 0), (1_024, 0), (64, 10)] {
         from_tasks(report, pace, tasks, Duration::from_micros(micros));
     }

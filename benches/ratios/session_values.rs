@@ -26,7 +26,7 @@ fn calls<K: Key>(report: &Report, pace: Pace, label: &str, live: u64, key: fn(u6
     let ours = &filled(Sessions::new(), live, pace.turnovers, key);
     let heaps = &filled(Heaps::new(TTL), live, pace.turnovers, key);
     let moka = &filled(moka(TTL), live, pace.turnovers, key);
-    let pace = Pace { side: pace.side / 3, ..pace };
+    let pace = Pace { side: pace.side / 2, ..pace };
     for (call, threads) in selected {
         // One peer at a time, so that the long rounds of the slower do not evict the other sides from the caches.
         for peer in [

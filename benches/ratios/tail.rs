@@ -127,14 +127,6 @@ pub(crate) fn cell(priority: Priority, subject: Subject) -> String {
     format!("tail_{}_{}", priority.name(), subject.name())
 }
 
-/// Returns the arguments for which [`cell`] returns this name.
-pub(crate) fn parse(name: &str) -> Option<(Priority, Subject)> {
-    // All priorities, as the pages show the same cells on every platform.
-    let priorities = [Priority::Equal, Priority::Nice19].into_iter();
-    let mut all = priorities.flat_map(|priority| Subject::ALL.map(|subject| (priority, subject)));
-    all.find(|&(priority, subject)| cell(priority, subject) == name)
-}
-
 fn scenario(report: &Report, pace: Pace, priority: Priority) {
     let cells = Subject::ALL.map(|subject| cell(priority, subject));
     if !cells.iter().any(|cell| report.wants(cell)) {

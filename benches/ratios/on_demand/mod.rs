@@ -81,5 +81,5 @@ impl<C: Counters> System<C> {
 
 /// Returns the pace for rounds of thousands of calls. They are long, so the shorter paces would leave too few.
 fn of_long_rounds(pace: Pace) -> Pace {
-    Pace { side: (pace.side * 4).min(Duration::from_millis(1_500)), ..pace }
+    Pace { side: (pace.side * 8).min(Duration::from_millis(1_500)), ..pace }
 }

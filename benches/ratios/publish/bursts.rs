@@ -1,8 +1,7 @@
-//! The published memory after a burst: the full table, and the manual's sentences.
+//! The published memory after a burst.
 
-use super::Value::Cell;
 use super::results::Field::Mebibytes;
-use super::{Column, Line, Passage, Table};
+use super::{Column, Table};
 
 pub(super) const TABLE: Table = Table {
     name: "bursts",
@@ -24,23 +23,4 @@ pub(super) const TABLE: Table = Table {
         ("`dashmap`, with `shrink_to_fit`", "burst_dashmap_*"),
         ("`moka`, with `run_pending_tasks`", "burst_moka_*"),
     ],
-    saved_only: &[],
-};
-
-pub(super) const SENTENCE: Passage = Passage {
-    name: "burst",
-    lines: &[Line {
-        text: "After a burst of a million `u64` keys, `shrink_to_fit` and `malloc_trim` take a `LeaseTable` \
-               from {} to {} MiB, and a `Leases` from {} to {} MiB.\n\
-               `lockmap` ends at {} MiB, `dashmap` at {} and `moka` at {}.",
-        values: &[
-            Cell("burst_table_released", Mebibytes),
-            Cell("burst_table_shrunk", Mebibytes),
-            Cell("burst_leases_released", Mebibytes),
-            Cell("burst_leases_shrunk", Mebibytes),
-            Cell("burst_lockmap_shrunk", Mebibytes),
-            Cell("burst_dashmap_shrunk", Mebibytes),
-            Cell("burst_moka_shrunk", Mebibytes),
-        ],
-    }],
 };

@@ -96,7 +96,7 @@ impl Panel {
 }
 
 /// Returns the cell and the field of each point.
-pub(super) fn shown() -> Vec<(String, Field)> {
+fn shown() -> Vec<(String, Field)> {
     let mut points = Vec::from_iter(COUNTS.into_iter().flat_map(held_points));
     for &priority in Priority::ALL {
         for (subject, _) in TAIL_LINES {

@@ -1,6 +1,6 @@
 //! Combines the runs of a cell into the result that the pages show.
 //!
-//! The state of a shared host can last for minutes, and decide a ratio. So the table's cells are measured repeatedly.
+//! The state of a shared host can last for minutes, and decide a ratio. So the main cells are measured repeatedly.
 
 /// Returns the fields of a cell, from those of each of its runs. Fields are pairs of a name and a value.
 ///
@@ -38,18 +38,12 @@ fn shares_baseline(cell: &str) -> bool {
 }
 
 /// Returns whether both times of a comparison are maxima.
-pub(super) fn compares_maxima(cell: &str) -> bool {
+fn compares_maxima(cell: &str) -> bool {
     cell.contains("_max/")
 }
 
 fn largest(runs: &[&str], name: &str) -> f64 {
     runs.iter().map(|run| value(run, name)).fold(0.0, f64::max)
-}
-
-/// Returns the smallest and the largest value of a field.
-pub(super) fn range(runs: &[&str], name: &str) -> [f64; 2] {
-    let smallest = runs.iter().map(|run| value(run, name)).fold(f64::INFINITY, f64::min);
-    [smallest, largest(runs, name)]
 }
 
 fn median(runs: &[&str], name: &str) -> f64 {

@@ -2,7 +2,7 @@
 
 mod median;
 
-use median::{of_runs, range};
+use median::of_runs;
 
 // The median ratio belongs to neither of the median times, and the ratios sort differently as text.
 const BEST: &str = "ours_ns 60.00 ref_ns 80.00 ratio 0.750 peer scc";
@@ -54,11 +54,6 @@ fn a_maximum_is_the_largest_of_all_runs() {
 fn a_comparison_of_maxima_shows_the_largest_of_each_side() {
     let shown = of_runs("grow_max/dashmap", &[BEST, MIDDLE, WORST]);
     assert_eq!(shown, "ours_ns 700 ref_ns 80 ratio 8.750");
-}
-
-#[test]
-fn a_range_spans_all_runs() {
-    assert_eq!(range(&[BEST, MIDDLE, WORST], "ref_ns"), [25.0, 80.0]);
 }
 
 /// The machine is slowest in the first cell's median run, and fastest in the second cell's.

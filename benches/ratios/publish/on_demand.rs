@@ -15,7 +15,6 @@ pub(super) const OURS: Table = Table {
         Column { heading: "Bytes per idle actor", fills: &["bytes"], field: OursBytes },
     ],
     rows: &[("`leasehold-actors`", "on_demand_*/kameo")],
-    saved_only: &[],
 };
 
 pub(super) const PEERS: Table = Table {
@@ -35,7 +34,6 @@ pub(super) const PEERS: Table = Table {
         ("`senders`", "on_demand_*/senders"),
         ("`bare`", "on_demand_*/bare"),
     ],
-    saved_only: &[],
 };
 
 pub(super) const SCALING: Table = Table {
@@ -50,5 +48,4 @@ pub(super) const SCALING: Table = Table {
         ("A call to one of the first 1,000", "on_demand_call/small"),
         ("A call to a new key, which evicts an actor", "on_demand_eviction/small"),
     ],
-    saved_only: &[],
 };

@@ -78,38 +78,16 @@ impl Results {
         self.commands.iter().filter(|command| !command.groups.is_empty())
     }
 
+    /// Returns each command with results here, and its machine.
+    pub(super) fn commands(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.commands_with_results().filter_map(|it| it.heading.rsplit_once(" on "))
+    }
+
     /// Returns the machines of the commands.
     pub(super) fn machines(&self) -> String {
-        let headings = self.commands_with_results().filter_map(|it| it.heading.split_once("` on "));
-        let mut machines = Vec::from_iter(headings.map(|(_, machine)| machine));
+        let mut machines = Vec::from_iter(self.commands().map(|(_, machine)| machine));
         machines.dedup();
         machines.join(" and ")
-    }
-
-    /// Returns a sentence for each command with results here.
-    pub(super) fn provenance(&self) -> String {
-        let mut commands = self.commands_with_results();
-        let Some(first) = commands.next() else {
-            return "`cargo bench --bench ratios -- --publish` fills these tables.".into();
-        };
-        let mut text = String::new();
-        for command in commands {
-            let which = self.describe_cells_of(command);
-            text += &format!("{which} are from {}.\n", command.heading);
-        }
-        let which = if text.is_empty() { "The results" } else { "All others" };
-        text + &format!("{which} are from {}.", first.heading)
-    }
-
-    /// Returns words by which a reader can find the cells of a command.
-    fn describe_cells_of(&self, command: &Command) -> &'static str {
-        let is_own = |cell: &str| command.cells().any(|(own, _)| own == cell);
-        let mut all = self.commands.iter().flat_map(Command::cells);
-        if all.all(|(cell, _)| is_own(cell) == (self.runs(cell) > 1)) {
-            "The results of several runs"
-        } else {
-            "Some cells, which `benches/ratios/results.txt` lists,"
-        }
     }
 
     /// Returns the fields of a cell in each of its runs.
@@ -129,19 +107,16 @@ impl Results {
         (!runs.is_empty()).then(|| median::of_runs(cell, &runs))
     }
 
-    /// Returns the span of a field over the runs of a cell, such as "2.0 ms to 24 ms".
-    pub(super) fn show_range(&self, cell: &str, field: Field) -> String {
-        let name = field.name().expect("the field has a name");
-        median::range(&self.fields_by_run(cell), name).map(|it| field.format(it)).join(" to ")
-    }
-
     pub(crate) fn has(&self, cell: &str) -> bool {
         self.runs(cell) > 0
     }
 
-    /// Returns the crate that was the fastest peer in a cell, if its line names one.
-    pub(super) fn peer(&self, cell: &str) -> Option<String> {
-        self.fields(cell)?.split_once(" peer ").map(|(_, peer)| peer.to_owned())
+    /// Returns the crate that was the fastest peer in a cell if its line names one, and otherwise its baseline.
+    pub(super) fn peer(&self, cell: &str) -> String {
+        let fields = self.fields(cell).unwrap_or_default();
+        let named = fields.split_once(" peer ").or_else(|| cell.split_once('/'));
+        let (_, peer) = named.expect("the cell has a baseline");
+        peer.to_owned()
     }
 
     /// Returns a value as the pages show it.
@@ -149,8 +124,7 @@ impl Results {
         let Some(value) = self.get(cell, field) else { return UNMEASURED.into() };
         let text = field.format(value);
         if let Field::NamedBaseline = field {
-            let (_, baseline) = cell.split_once('/').expect("the cell has a baseline");
-            return format!("`{}`, {text}", self.peer(cell).as_deref().unwrap_or(baseline));
+            return format!("`{}`, {text}", self.peer(cell));
         }
         text
     }
@@ -191,6 +165,12 @@ pub(super) enum Field {
     /// The number of requests that took over a millisecond.
     Stalls,
     Requests,
+    /// The time of one pass of the run queue.
+    Lag,
+    /// The requests that the baseline serves per second.
+    BaselineRate,
+    /// The requests that we serve, over those that the baseline does.
+    Share,
     /// The value of a cell that has only one, whatever its unit.
     Amount,
 }
@@ -212,21 +192,27 @@ impl Field {
             Self::BlockedTerms => "blocked_terms",
             Self::Stalls => "over_1ms",
             Self::Requests => "requests",
+            Self::Lag => "lag_ns",
+            Self::BaselineRate => "ref_per_s",
+            Self::Share => "share",
             Self::Amount => return None,
         })
     }
 
-    pub(super) fn format(self, value: f64) -> String {
+    fn format(self, value: f64) -> String {
         match self {
             Self::Ours
             | Self::Baseline
             | Self::NamedBaseline
             | Self::P50
             | Self::P999
+            | Self::Lag
             | Self::Max => duration(value),
             // A loss is bold.
             Self::Ratio if value > 1.005 => format!("**{value:.2}**"),
-            Self::Ratio => format!("{value:.2}"),
+            Self::Share if value < 0.995 => format!("**{value:.2}**"),
+            Self::Ratio | Self::Share => format!("{value:.2}"),
+            Self::BaselineRate => format!("{value:.1}"),
             Self::CpuPercent => format!("{value:.2}%"),
             Self::BlockedTerms => format!("{value:.1} TTLs"),
             Self::Lost | Self::Stalls | Self::Requests => grouped(value as usize),

@@ -10,6 +10,7 @@ pub(super) const ALL: &[Table] = &[
     PLAIN,
     OBSERVED,
     CALLS,
+    PRIMITIVES,
     EVERYDAY,
     RENEWALS,
     MILLION,
@@ -23,6 +24,7 @@ pub(super) const ALL: &[Table] = &[
     GUARDED,
     CONTENDED,
     QUEUED,
+    GOODPUT,
     TRANSFERS,
     REQUESTS,
     REGISTRY,
@@ -62,7 +64,13 @@ const CALLS: Table = Table {
             "calls_*_renew/clock",
         ),
     ],
-    saved_only: &[],
+};
+
+const PRIMITIVES: Table = Table {
+    name: "primitives",
+    heading: "Threads",
+    columns: &[column("A CAS", &[], Field::Ours), column("A clock read", &[], Field::Baseline)],
+    rows: &[("One", "calls_cas/clock")],
 };
 
 const RENEWALS: Table = Table {
@@ -77,7 +85,6 @@ const RENEWALS: Table = Table {
         ("A message to one of 1,000 actors", "busy_1000/timeouts"),
         ("The same, 30,000", "busy_30000/timeouts"),
     ],
-    saved_only: &[],
 };
 
 const MILLION: Table = Table {
@@ -92,7 +99,6 @@ const MILLION: Table = Table {
         ("Leases under `renew_for`", "million_renew_for"),
         ("`leasehold-actors`", "on_demand_million"),
     ],
-    saved_only: &["million_permits"],
 };
 
 const PROBES: Table = Table {
@@ -104,7 +110,6 @@ const PROBES: Table = Table {
         column("All are free, once blocked", &[], Field::BlockedTerms),
     ],
     rows: &[("Jobs", "busy/jobs_50000"), ("Actors, each with a standby", "busy/actors_50000")],
-    saved_only: &[],
 };
 
 const HELD: Table = Table {
@@ -117,7 +122,6 @@ const HELD: Table = Table {
         column("`LeaseTable`, one thread", &["_table", "1"], Field::Ratio),
     ],
     rows: &[("1,000", "held*_u64_1000_t*/best"), ("1,000,000", "held*_u64_1000000_t*/best")],
-    saved_only: &["held*_u64_100000_t*/best", "held*_u64_10000_t*/best", "held*_u64_10_t*/best"],
 };
 
 const TAIL: Table = Table {
@@ -139,7 +143,6 @@ const TAIL: Table = Table {
         ("`lockmap`", "tail_*_lockmap"),
         ("none", "tail_*_none"),
     ],
-    saved_only: &["tail_*_lock"],
 };
 
 const FREE: Table = Table {
@@ -157,7 +160,6 @@ const FREE: Table = Table {
         ("A holder per request", "keyed_*_each/best"),
         ("`KeyedLock`", "keyed_*_lock/best"),
     ],
-    saved_only: &["keyed_*_own/best", "keyed_*_lock_reports/best"],
 };
 
 const GUARDED: Table = Table {
@@ -165,7 +167,6 @@ const GUARDED: Table = Table {
     heading: "Guard against a hang",
     columns: THREADS,
     rows: &[("`Lease::run`", "guarded_run*/best"), ("The TTL alone", "guarded_plain*/best")],
-    saved_only: &["guarded_renew_for*/best", "guarded_ends*/best"],
 };
 
 const CONTENDED: Table = Table {
@@ -181,7 +182,6 @@ const CONTENDED: Table = Table {
         ("Tasks on two threads", "contended_tasks_*/best"),
         ("2 or 16 threads", "contended_threads_*/best"),
     ],
-    saved_only: &[],
 };
 
 const QUEUED: Table = Table {
@@ -196,7 +196,29 @@ const QUEUED: Table = Table {
         ("`KeyedRwLock`, one writer in five", "contended_rw_lock*/tokio"),
         ("`LockedMap`", "contended_locked_map*/tokio"),
     ],
-    saved_only: &[],
+};
+
+const GOODPUT: Table = Table {
+    name: "goodput",
+    heading: "Threads | Lag",
+    columns: &[
+        column("Measured lag", &["leases"], Field::Lag),
+        column("`Mutex`, per second", &["leases"], Field::BaselineRate),
+        column("Share of `Leases`", &["leases"], Field::Share),
+        column("Of `KeyedLock`", &["lock"], Field::Share),
+        column("`Semaphore`, per second", &["permits"], Field::BaselineRate),
+        column("Share of permits", &["permits"], Field::Share),
+    ],
+    rows: &[
+        ("1 | none", "goodput_t1_0ms_*/tokio"),
+        ("1 | 10 ms", "goodput_t1_10ms_*/tokio"),
+        ("1 | 100 ms", "goodput_t1_100ms_*/tokio"),
+        ("1 | 1 s", "goodput_t1_1000ms_*/tokio"),
+        ("2 | none", "goodput_t2_0ms_*/tokio"),
+        ("2 | 10 ms", "goodput_t2_10ms_*/tokio"),
+        ("2 | 100 ms", "goodput_t2_100ms_*/tokio"),
+        ("2 | 1 s", "goodput_t2_1000ms_*/tokio"),
+    ],
 };
 
 const TRANSFERS: Table = Table {
@@ -214,7 +236,6 @@ const TRANSFERS: Table = Table {
         ("8 threads, 1,000 keys", "transfers_threads_keys1000_*/dashmap"),
         ("8 threads, 8 keys", "transfers_threads_keys8_*/dashmap"),
     ],
-    saved_only: &[],
 };
 
 const REQUESTS: Table = Table {
@@ -224,13 +245,6 @@ const REQUESTS: Table = Table {
     rows: &[
         ("`KeyedRwLock::read`", "requests_read_4_keys*/dashmap"),
         ("`KeyedRwLock::write`", "requests_write_4_keys*/dashmap"),
-    ],
-    saved_only: &[
-        "requests_write*/dashmap",
-        "values_guard_churn*/lockmap",
-        "values_actor_call*/kameo",
-        "values_flight*/async_singleflight",
-        "requests_pair*/lockmap",
     ],
 };
 
@@ -261,7 +275,6 @@ const EVERYDAY: Table = Table {
         ("`ReadLease::read` | none", "everyday_read_lease*/best"),
         ("`Fenced::write` | none", "everyday_fenced*/best"),
     ],
-    saved_only: &[],
 };
 
 const REGISTRY: Table = Table {
@@ -274,7 +287,6 @@ const REGISTRY: Table = Table {
         ("Register and drop | `u64`", "registry_register_u64*/dashmap"),
         ("Register and drop | `String`", "registry_register_string*/dashmap"),
     ],
-    saved_only: &[],
 };
 
 const REGISTRY_STALLS: Table = Table {
@@ -287,7 +299,6 @@ const REGISTRY_STALLS: Table = Table {
         column("Of", &["dashmap"], Field::Requests),
     ],
     rows: &[("`u64`", "registry_stalls_u64_*"), ("`String`", "registry_stalls_string_*")],
-    saved_only: &[],
 };
 
 const SESSIONS: Table = Table {
@@ -304,13 +315,6 @@ const SESSIONS: Table = Table {
         ("1,000 integers, heaps", "sessions_int_1k_*_t1/heaps"),
         ("100,000 integers, heaps", "sessions_int_100k_*_t1/heaps"),
         ("100,000 strings, `moka`", "sessions_str_100k_*_t1/moka"),
-    ],
-    saved_only: &[
-        "sessions_int_100k_*_t2/heaps",
-        "sessions_int_1k_*_t1/moka",
-        "sessions_int_100k_*_t1/moka",
-        "sessions_int_100k_*_t2/moka",
-        "sessions_str_100k_*_t1/heaps",
     ],
 };
 
@@ -333,7 +337,6 @@ const LATENESS: Table = Table {
         ("Flood, `Sessions::expired`", "lapse_sessions_received_flood_t64/*"),
         ("Flood, `LeaseTable`", "lapse_table_flood_t64/*"),
     ],
-    saved_only: &["lapse_table_half_steady/*"],
 };
 
 const TIMES_BY_THREADS: &[Column] = &[
@@ -368,7 +371,6 @@ const TABLE_OPERATIONS: Table = Table {
         ("Takeover | `u128`", "takeover_key1k_u128*/best"),
         ("Takeover | `String`", "takeover_key1k_string*/best"),
     ],
-    saved_only: &[],
 };
 
 const OWN_KEYS: Table = Table {
@@ -391,7 +393,6 @@ const OWN_KEYS: Table = Table {
         ("Takeover | `u128`", "takeover_key1k_u128*_t2/best"),
         ("Takeover | `String`", "takeover_key1k_string*_t2/best"),
     ],
-    saved_only: &[],
 };
 
 const TABLE: Table = Table {
@@ -406,7 +407,6 @@ const TABLE: Table = Table {
         ("One-off", "one_off_u64*/maps"),
         ("One-off, 30,000 held", "one_off_u64_30000*/maps"),
     ],
-    saved_only: &[],
 };
 
 const PLAIN: Table = Table {
@@ -432,7 +432,6 @@ const PLAIN: Table = Table {
         ("Takeover | 1,024 integers", "takeover_key1k*/plain_dashmap"),
         ("Takeover | 1,024 strings", "takeover_key1k_string*/plain_dashmap"),
     ],
-    saved_only: &[],
 };
 
 const OBSERVED: Table = Table {
@@ -450,7 +449,6 @@ const OBSERVED: Table = Table {
         ("A subscription, grant and release | `u64`", "subscription_u64/*"),
         ("A subscription, grant and release | `String`", "subscription_string/*"),
     ],
-    saved_only: &[],
 };
 
 const POOL: Table = Table {
@@ -469,7 +467,6 @@ const POOL: Table = Table {
         ("1,024, none", "pool_tasks1024_0us*"),
         ("64, 10 µs", "pool_tasks64_10us*"),
     ],
-    saved_only: &[],
 };
 
 const RUNNER: Table = Table {
@@ -490,7 +487,6 @@ const RUNNER: Table = Table {
         ("4 threads, backlog", "runner_threads_backlog_t1/*"),
         ("4 threads, trickle", "runner_threads_trickle_t1/*"),
     ],
-    saved_only: &[],
 };
 
 const OTHERS: Table = Table {
@@ -527,7 +523,6 @@ const OTHERS: Table = Table {
             "after_200000/fresh",
         ),
     ],
-    saved_only: &["permits_shared/key_mutex", "convoy_permit_t128/lock"],
 };
 
 const LEASE_MEMORY: Table = Table {
@@ -538,7 +533,6 @@ const LEASE_MEMORY: Table = Table {
         column("After a million replacements", &["replaced"], Field::Amount),
     ],
     rows: &[("3,000", "keyed_heap_per_*_lease_3000"), ("1,000,000", "keyed_heap_per_*_lease")],
-    saved_only: &["keyed_heap_per_*_lease_30000", "keyed_heap_per_*_lease_200000"],
 };
 
 const FOOTPRINT: Table = Table {
@@ -550,17 +544,6 @@ const FOOTPRINT: Table = Table {
         ("Peak of a process with a million actors in `renew_until`, MiB", "million_actors/peak"),
         ("A new `LeasedMap`, KiB", "map_heap_new"),
         ("One that is empty again after 10,000 entries, KiB", "map_heap_emptied"),
-    ],
-    saved_only: &[
-        "wake_ups_200000/grown",
-        "lapse_sessions_steady/peak",
-        "lapse_sessions_received_steady/peak",
-        "lapse_table_steady/peak",
-        "lapse_table_half_steady/peak",
-        "lapse_table_tenth_steady/peak",
-        "lapse_sessions_flood_t64/peak",
-        "lapse_sessions_received_flood_t64/peak",
-        "lapse_table_flood_t64/peak",
     ],
 };
 
@@ -578,5 +561,4 @@ const TURNOVER: Table = Table {
         ("`Sessions`, `u64` key, 32-byte value", "turnover_small_sessions_*/heaps"),
         ("`Sessions`, 32-character key, 200-byte value", "turnover_large_sessions_*/heaps"),
     ],
-    saved_only: &[],
 };

@@ -1,7 +1,7 @@
 //! How many requests for an overloaded key are served when the executor is behind, beside tokio's types under `timeout`.
 //!
-//! All sides of a cell run together on one runtime, so they see the same lag. Busy tasks cause that: each works for
-//! [`WORK`] and yields. The arguments are filters: a cell runs if its name contains one of them.
+//! All sides run together on one runtime, so they see the same lag. Busy tasks cause that: each works for
+//! [`WORK`] and yields.
 
 use std::future::poll_fn;
 use std::hint::spin_loop;
@@ -14,6 +14,9 @@ use leasehold::{Holder, KeyedLock, Leases};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{sleep, timeout};
+
+use crate::measure::Pace;
+use crate::report::Report;
 
 const LAGS_MS: [u64; 4] = [0, 10, 100, 1_000];
 const WORK: Duration = Duration::from_micros(100);
@@ -36,9 +39,12 @@ enum Side {
 
 const SIDES: [Side; 5] =
     [Side::Mutex, Side::Leases, Side::KeyedLock, Side::Semaphore, Side::Permits];
-/// Each of our sides, and its peer.
-const PAIRS: [(Side, Side); 3] =
-    [(Side::Leases, Side::Mutex), (Side::KeyedLock, Side::Mutex), (Side::Permits, Side::Semaphore)];
+/// The name in a cell, our side, and its peer.
+const PAIRS: [(&str, Side, Side); 3] = [
+    ("leases", Side::Leases, Side::Mutex),
+    ("lock", Side::KeyedLock, Side::Mutex),
+    ("permits", Side::Permits, Side::Semaphore),
+];
 
 struct Service {
     mutex: Mutex<()>,
@@ -120,8 +126,12 @@ fn runtime(threads: usize) -> Runtime {
     builder.worker_threads(threads).enable_time().build().expect("the runtime starts")
 }
 
-/// Runs one cell, and prints its row.
-fn measure(threads: usize, lag: Duration) {
+/// Runs all sides under one lag, if one of their cells is selected.
+fn measure(report: &Report, pace: Pace, threads: usize, lag: Duration) {
+    let cell = |name| format!("goodput_t{threads}_{}ms_{name}/tokio", lag.as_millis());
+    if !PAIRS.iter().any(|&(name, ..)| report.wants(&cell(name))) {
+        return;
+    }
     let service = Service::new();
     let runtime = runtime(threads);
     for number in 0..threads * lag.div_duration_f64(WORK).round() as usize {
@@ -141,34 +151,23 @@ fn measure(threads: usize, lag: Duration) {
 
     // The queues have their final length after one timeout.
     run_for(2 * TIMEOUT + 2 * lag);
-    let time = (40 * lag).max(Duration::from_secs(4));
+    let time = (2 * pace.repetitions as u32 * lag).max(Duration::from_secs(4));
     let (served, passes) = run_for(time);
 
-    let measured = if passes == 0 { 0.0 } else { time.as_secs_f64() * 1e3 / passes as f64 };
-    print!("| {threads} | {} | {measured:.0} |", lag.as_millis());
-    let target = if lag.is_zero() { 0.9 } else { 0.45 };
-    for (ours, peer) in PAIRS {
-        let peers = served[peer as usize];
-        assert!(peers > 0.0, "{peer:?} has served nothing");
-        let share = served[ours as usize] / peers;
-        let verdict = if share < target { ", a miss" } else { "" };
-        print!(" {share:.2} of {:.1}/s{verdict} |", peers / time.as_secs_f64());
+    let lag_nanos = time.as_nanos().checked_div(passes.into()).unwrap_or(0);
+    for (name, ours, peer) in PAIRS {
+        let [our_rate, peer_rate] = [ours, peer].map(|it| served[it as usize] / time.as_secs_f64());
+        assert!(peer_rate > 0.0, "{peer:?} has served nothing");
+        let rates = format!("ours_per_s {our_rate:.2} ref_per_s {peer_rate:.2}");
+        let share = our_rate / peer_rate;
+        report.cell(&cell(name), &format!("{rates} share {share:.3} lag_ns {lag_nanos}"));
     }
-    println!();
 }
 
-fn main() {
-    let filters = Vec::from_iter(std::env::args().skip(1).filter(|arg| !arg.starts_with('-')));
-    println!(
-        "| Threads | Lag, ms | Measured lag | `Leases` ÷ `Mutex` | `KeyedLock` ÷ `Mutex` | Permits ÷ `Semaphore` |"
-    );
-    println!("|---|---|---|---|---|---|");
+pub(crate) fn goodput(report: &Report, pace: Pace) {
     for threads in [1, 2] {
         for lag in LAGS_MS {
-            let name = format!("t{threads}_{lag}ms");
-            if filters.is_empty() || filters.iter().any(|filter| name.contains(filter)) {
-                measure(threads, Duration::from_millis(lag));
-            }
+            measure(report, pace, threads, Duration::from_millis(lag));
         }
     }
 }
