@@ -15,10 +15,11 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{sleep, timeout};
 
-use crate::measure::Pace;
 use crate::report::Report;
 
 const LAGS_MS: [u64; 4] = [0, 10, 100, 1_000];
+/// The passes of the run queue that are counted, at every pace. In fewer, a peer might serve nothing.
+const PASSES: u32 = 30;
 const WORK: Duration = Duration::from_micros(100);
 /// The time between two requests of one side. That overloads each of them, also without a lag.
 const INTERVAL: Duration = Duration::from_micros(400);
@@ -127,7 +128,7 @@ fn runtime(threads: usize) -> Runtime {
 }
 
 /// Runs all sides under one lag, if one of their cells is selected.
-fn measure(report: &Report, pace: Pace, threads: usize, lag: Duration) {
+fn measure(report: &Report, threads: usize, lag: Duration) {
     let cell = |name| format!("goodput_t{threads}_{}ms_{name}/tokio", lag.as_millis());
     if !PAIRS.iter().any(|&(name, ..)| report.wants(&cell(name))) {
         return;
@@ -151,7 +152,7 @@ fn measure(report: &Report, pace: Pace, threads: usize, lag: Duration) {
 
     // The queues have their final length after one timeout.
     run_for(2 * TIMEOUT + 2 * lag);
-    let time = (2 * pace.repetitions as u32 * lag).max(Duration::from_secs(4));
+    let time = (PASSES * lag).max(Duration::from_secs(4));
     let (served, passes) = run_for(time);
 
     let lag_nanos = time.as_nanos().checked_div(passes.into()).unwrap_or(0);
@@ -164,10 +165,10 @@ fn measure(report: &Report, pace: Pace, threads: usize, lag: Duration) {
     }
 }
 
-pub(crate) fn goodput(report: &Report, pace: Pace) {
+pub(crate) fn goodput(report: &Report) {
     for threads in [1, 2] {
         for lag in LAGS_MS {
-            measure(report, pace, threads, Duration::from_millis(lag));
+            measure(report, threads, Duration::from_millis(lag));
         }
     }
 }

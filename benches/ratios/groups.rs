@@ -50,7 +50,7 @@ pub(crate) const GROUPS: &[Group] = &[
         contended::contended(report, pace, traces);
     }),
     Group::plain("keyed/queued.rs", queued::queued),
-    Group::plain("goodput.rs", goodput::goodput),
+    Group::plain("goodput.rs", |report, _| goodput::goodput(report)),
     Group::plain("cells.rs", cells::recurring_keys).repeated(),
     Group::plain("plain.rs", plain::plain).repeated(),
     Group::plain("observed.rs", observed::observed).repeated(),

@@ -33,7 +33,8 @@ pub(crate) fn growth(report: &Report, pace: Pace) {
         }
         let sides = [ours, grow::<Dashmap<u64>>];
         let mut slowest = [Vec::new(), Vec::new()];
-        for repetition in 0..pace.repetitions as u64 {
+        // A repetition takes seconds, so there are half as many, and an odd number for the median.
+        for repetition in 0..(pace.repetitions as u64 / 2) | 1 {
             for side in order(sides.len(), repetition) {
                 slowest[side].push(sides[side]());
             }

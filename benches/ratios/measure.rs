@@ -63,7 +63,7 @@ impl Pace {
         replayed: 150_000,
         contended: 20_000,
         held: 30_000,
-        timeout: Duration::from_secs(180),
+        timeout: Duration::from_secs(360),
         ..Self::FULL
     };
     pub(crate) const QUICK: Self = Self {
