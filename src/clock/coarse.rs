@@ -33,7 +33,8 @@ use crate::sync::std_atomic::{AtomicBool, AtomicU64, Ordering};
 /// - **Short pauses still count.** Each pause advances the clock by up to 100 ms plus one period, so use terms of a
 ///   second or more.
 /// - **It stops in a forked child**, because the thread stays in the parent. Leases in the child never expire.
-/// - **Its resolution is one period.** A lease may expire up to a period early.
+/// - **A lease can expire early.** Its term counts from the last tick, which is normally up to one period old. If the
+///   clock's thread is late, that tick is older, and the lease can lose up to 100 ms more.
 ///
 /// The clock is monotonic, and holders and the table read the same counter. So two leases on a resource are never valid
 /// at once, however late the thread is.
