@@ -194,10 +194,9 @@ BEGIN
                 attempts = CASE WHEN m.kind = 'repeat' THEN 0 ELSE i.attempts - (m.kind IN ('restore', 'return'))::int END,
                 holder = CASE
                     WHEN m.kind = 'repeat' THEN NULL
-                    WHEN m.repeats IS NULL AND NOT {schema}.is_periodic(i.holder, i.token) THEN i.holder
-                    -- The item is periodic. Each failure and each postponement has an error, and ends its run.
-                    WHEN m.error IS NOT NULL THEN NULL
-                    ELSE chr(1) || ltrim(i.holder, chr(1))
+                    -- The run of a periodic item has ended, so a removal applies to it.
+                    WHEN m.kind <> 'renew' AND (m.repeats IS NOT NULL OR {schema}.is_periodic(i.holder, i.token)) THEN NULL
+                    ELSE i.holder
                 END,
                 last_error = coalesce({schema}.storable(m.error), CASE WHEN m.kind <> 'repeat' THEN i.last_error END),
                 due = CASE

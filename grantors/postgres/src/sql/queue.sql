@@ -118,8 +118,8 @@ $leasehold$;
 -- The holder shows that, as adding a column would block the table:
 --
 --   holder             | the last run of the periodic item
---   NULL, with a token | has ended in a repeat, a failure or a postponement. A removal applies only to such an item
---   U+0001 and a name  | is going on, was given back, or was lost in a crash. No worker's name has that character
+--   NULL, with a token | was ended by its client, with any outcome. A removal applies only to such an item
+--   U+0001 and a name  | is going on, or was lost in a crash or an outage. No worker's name has that character
 CREATE OR REPLACE FUNCTION {schema}.is_periodic(holder text, token bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS
     $leasehold$ SELECT coalesce(starts_with(holder COLLATE "C", chr(1)), token IS NOT NULL) $leasehold$;
 

@@ -1,11 +1,9 @@
-//! The shared scenarios on PostgreSQL, and where it differs.
-
-use std::time::Duration;
+//! The shared scenarios on PostgreSQL.
 
 use leasehold::Reply;
 use leasehold_postgres::claims::{PushOptions, QueueError};
 
-use crate::support::{DEADLINE, LONG, server};
+use crate::support::{LONG, server};
 
 #[path = "scenarios.rs"]
 #[allow(clippy::duplicate_mod, reason = "the same source has to compile and pass on both queues")]
@@ -30,20 +28,4 @@ fn reply<T>(reply: Reply<T>) -> T {
 
 fn query<T>(reply: Reply<Result<T, QueueError>>) -> T {
     reply.wait().unwrap()
-}
-
-/// The queue in memory discards the job.
-#[test]
-fn a_removal_does_not_cancel_a_periodic_run_that_is_given_back() {
-    let jobs = open_default();
-    let me = jobs.worker("ann", LONG);
-    let next = || me.next().timeout(DEADLINE).wait().unwrap();
-    reply(jobs.push("1", 1)).unwrap();
-    reply(next().repeat_in(Duration::ZERO)).unwrap();
-    let job = next();
-    assert!(query(jobs.remove("1")).is_none());
-    drop(job);
-    reply(next().retry_in(Duration::ZERO, "down")).unwrap();
-    let metrics = query(jobs.metrics());
-    assert_eq!((metrics.ready + metrics.claimed + metrics.delayed, metrics.buried), (0, 0));
 }

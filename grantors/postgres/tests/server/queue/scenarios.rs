@@ -679,6 +679,77 @@ fn an_item_is_periodic_from_its_first_repeat_until_a_rerun_replaces_it() {
     }
 }
 
+#[test]
+fn a_dropped_claim_ends_a_job_only_if_that_is_periodic_and_removed() {
+    for (is_periodic, is_removed) in [(false, true), (true, false), (true, true)] {
+        let jobs = open_default();
+        let me = jobs.worker("ann", LONG);
+        let next = || me.next().timeout(DEADLINE).wait().unwrap();
+        push(&jobs, PushOptions::new(), [1]);
+        if is_periodic {
+            reply(next().repeat_in(NOW)).unwrap();
+        }
+        let job = next();
+        if is_removed {
+            assert!(query(jobs.remove("1")).is_none());
+        }
+        drop(job);
+        let again = me.next().until_empty().timeout(DEADLINE).wait();
+        let again = again.map(|job| (job.attempt(), job.last_error().is_some()));
+        let is_ended = is_periodic && is_removed;
+        assert_eq!(again, if is_ended { Err(NextError::Empty) } else { Ok((1, false)) });
+    }
+}
+
+#[tokio::test]
+async fn a_removed_periodic_job_that_is_given_back_does_not_run_again() {
+    let jobs = open_default();
+    push(&jobs, PushOptions::new(), [1]);
+    let queue = jobs.clone();
+    let runs = AtomicU32::new(0);
+    let running = jobs.runner("ann", LONG).until_empty().spawn_threads(move |job: Job<u32>| {
+        // Relaxed: a job's runs follow each other.
+        if runs.fetch_add(1, Ordering::Relaxed) == 0 {
+            job.repeat_in(LONG);
+            assert!(query(queue.remove("1")).is_none());
+            job.give_back();
+        }
+        Ok::<_, String>(())
+    });
+    let summary = running.unwrap().await.unwrap();
+    assert_eq!((summary.failed, summary.finished), (0, 0));
+    assert_eq!(live_and_buried(&jobs), (0, 0));
+}
+
+#[tokio::test]
+async fn a_shutdown_does_not_bring_a_removed_periodic_job_back() {
+    let jobs = open_default();
+    push(&jobs, PushOptions::new(), [1]);
+    let (started, mut starts) = tokio::sync::mpsc::unbounded_channel();
+    let running = jobs.runner("ann", LONG).spawn_tasks(tokio::spawn, move |job: Job<u32>| {
+        job.repeat_in(LONG);
+        started.send(()).unwrap();
+        std::future::pending::<Result<(), String>>()
+    });
+    starts.recv().await.unwrap();
+    assert!(query(jobs.remove("1")).is_none());
+    running.unwrap().shutdown(NOW).await.unwrap();
+    assert_eq!(drain(&jobs), [0; 0]);
+}
+
+#[test]
+fn a_removed_periodic_job_whose_worker_hangs_does_not_run_again() {
+    let jobs = open_default();
+    let me = jobs.worker("ann", LONG);
+    push(&jobs, PushOptions::new(), [1]);
+    reply(me.next().timeout(DEADLINE).wait().unwrap().repeat_in(NOW)).unwrap();
+    let _hangs = jobs.worker("hung", SHORT * 10).next().timeout(DEADLINE).wait().unwrap();
+    // On a slow machine the claim may have expired already, and then this removes the item itself.
+    query(jobs.remove("1"));
+    assert_eq!(drain(&jobs), [0; 0]);
+    assert_eq!(live_and_buried(&jobs), (0, 0));
+}
+
 #[tokio::test]
 async fn a_hung_worker_does_not_get_its_item_again_while_another_waits() {
     let (jobs, options) = open(2);
