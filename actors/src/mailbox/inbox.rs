@@ -23,9 +23,9 @@ pub(crate) struct Inbox<A: Actor> {
     rest: VecDeque<SharedEnvelope<A>>,
     /// So many of the oldest messages are known to be one-way. So a failed start does not scan the backlog again.
     known_sends: usize,
-    /// How many messages there are up to the newest *urgent* one, which `start` has not sent. If that is a call which leaves early, those that
-    /// were ahead of it still count.
-    up_to_urgent: usize,
+    /// How many messages `start` has sent since the last one from any other sender. They leave last, so a removal need
+    /// not update this, and it can exceed the length.
+    newest_from_start: usize,
     /// The oldest comes first.
     stop_requests: Vec<StopRequest>,
 }
@@ -42,7 +42,7 @@ impl<A: Actor> Inbox<A> {
             first: None,
             rest: VecDeque::new(),
             known_sends: 0,
-            up_to_urgent: 0,
+            newest_from_start: 0,
             stop_requests: Vec::new(),
         }
     }
@@ -59,13 +59,14 @@ impl<A: Actor> Inbox<A> {
         self.first.iter().chain(&self.rest)
     }
 
+    #[inline]
     pub(crate) fn push(&mut self, envelope: SharedEnvelope<A>, sender: Sender) {
+        self.newest_from_start =
+            if sender == Sender::OwnStart { self.newest_from_start + 1 } else { 0 };
         self.append(envelope);
-        if sender != Sender::OwnStart {
-            self.up_to_urgent = self.len();
-        }
     }
 
+    #[inline]
     fn append(&mut self, envelope: SharedEnvelope<A>) {
         match self.first {
             None => self.first = Some(envelope),
@@ -76,11 +77,12 @@ impl<A: Actor> Inbox<A> {
     /// Returns a message that has not begun to the front. There must be no request to stop.
     pub(crate) fn put_back(&mut self, envelope: SharedEnvelope<A>) {
         debug_assert!(!self.has_stop_request());
+        // It counts as urgent, whoever has sent it.
+        self.newest_from_start = self.newest_from_start.min(self.len());
         if let Some(second) = self.first.replace(envelope) {
             self.rest.push_front(second);
         }
         self.known_sends = 0;
-        self.up_to_urgent += 1;
     }
 
     /// Removes the message at `index`. Every message leaves through this, so that the positions stay right.
@@ -92,9 +94,6 @@ impl<A: Actor> Inbox<A> {
         };
         if index < self.known_sends {
             self.known_sends -= 1;
-        }
-        if index < self.up_to_urgent {
-            self.up_to_urgent -= 1;
         }
         for request in &mut self.stop_requests {
             if index < request.messages_ahead {
@@ -116,15 +115,15 @@ impl<A: Actor> Inbox<A> {
         self.take_oldest(self.len())
     }
 
-    /// Returns whether a message that `start` has not sent may be unread.
+    /// Returns whether a message that `start` has not sent may be unread. Those that were ahead of a call count even if
+    /// the call has left early.
     pub(crate) fn has_urgent_message(&self) -> bool {
-        self.up_to_urgent > 0
+        self.len() > self.newest_from_start
     }
 
     /// Removes the messages that have a caller. There must be no request to stop.
     pub(crate) fn take_calls(&mut self) -> Vec<SharedEnvelope<A>> {
         debug_assert!(!self.has_stop_request());
-        let up_to_urgent = self.up_to_urgent;
         let unknown = self.known_sends..self.len();
         let newest_first = Vec::from_iter(unknown.rev().filter_map(|index| self.remove(index)));
         let mut calls = Vec::new();
@@ -135,8 +134,6 @@ impl<A: Actor> Inbox<A> {
             }
         }
         self.known_sends = self.len();
-        // No call counts as sent by `start`.
-        self.up_to_urgent = up_to_urgent - calls.len();
         calls
     }
 

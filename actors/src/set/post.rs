@@ -98,7 +98,7 @@ impl<A: Actor> Set<A> {
         }
 
         // 3. Append the message, and get a task to run. Do so for a full mailbox too, as its task may be stuck.
-        let pushed = self.push(&mut state, envelope);
+        let pushed = self.push(&mut state, kind, envelope);
         let action = self.notify(&mut state, kind);
         drop(state);
         self.perform(&mailbox, action);
@@ -147,7 +147,7 @@ impl<A: Actor> Set<A> {
         drop(stripe);
 
         // 3. Append the message, and get the tasks to run.
-        let pushed = self.push(&mut state, envelope);
+        let pushed = self.push(&mut state, kind, envelope);
         let action = match admission {
             Admission::FreeSlot => state.schedule_start(&self.watchdog),
             _ => self.notify(&mut state, kind),
@@ -184,13 +184,17 @@ impl<A: Actor> Set<A> {
     }
 
     #[inline(always)]
-    fn push(&self, state: &mut State<A>, envelope: SharedEnvelope<A>) -> Result<(), CallError> {
+    fn push(
+        &self,
+        state: &mut State<A>,
+        kind: Kind,
+        envelope: SharedEnvelope<A>,
+    ) -> Result<(), CallError> {
         if state.inbox.len() >= self.settings.mailbox_capacity {
             return Err(self.count_rejection(CallError::MailboxFull));
         }
         // No caller has to wait for a backoff, whoever it is.
-        let sender =
-            if envelope.kind() == Kind::Send { record_send(state) } else { Sender::Outside };
+        let sender = if kind == Kind::Send { record_send(state) } else { Sender::Outside };
         state.inbox.push(envelope, sender);
         Ok(())
     }
