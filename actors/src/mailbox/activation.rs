@@ -94,14 +94,10 @@ impl<A: Actor> Activation<A> {
         !matches!(self.status, Status::Queued(_))
     }
 
-    /// Returns who is sending a message, judging by the current task.
+    /// Returns who is sending a message after a failure, judging by the current task.
     pub(crate) fn sender(&self) -> Sender {
         let is_own = self.task.as_ref().is_some_and(|own| Some(own.abort.id()) == task::try_id());
-        match self.step {
-            _ if !is_own => Sender::Outside,
-            Step::Start => Sender::OwnStart,
-            _ => Sender::OwnStep,
-        }
+        if is_own && self.step == Step::Start { Sender::Restart } else { Sender::Other }
     }
 
     pub(crate) fn is_in_backoff(&self) -> bool {

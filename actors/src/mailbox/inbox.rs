@@ -23,9 +23,9 @@ pub(crate) struct Inbox<A: Actor> {
     rest: VecDeque<SharedEnvelope<A>>,
     /// So many of the oldest messages are known to be one-way. So a failed start does not scan the backlog again.
     known_sends: usize,
-    /// How many messages `start` has sent since the last one from any other sender. They leave last, so a removal need
+    /// How many messages restarts have sent since the last one from any other sender. They leave last, so a removal need
     /// not update this, and it can exceed the length.
-    newest_from_start: usize,
+    newest_from_restarts: usize,
     /// The oldest comes first.
     stop_requests: Vec<StopRequest>,
 }
@@ -42,7 +42,7 @@ impl<A: Actor> Inbox<A> {
             first: None,
             rest: VecDeque::new(),
             known_sends: 0,
-            newest_from_start: 0,
+            newest_from_restarts: 0,
             stop_requests: Vec::new(),
         }
     }
@@ -61,8 +61,8 @@ impl<A: Actor> Inbox<A> {
 
     #[inline]
     pub(crate) fn push(&mut self, envelope: SharedEnvelope<A>, sender: Sender) {
-        self.newest_from_start =
-            if sender == Sender::OwnStart { self.newest_from_start + 1 } else { 0 };
+        self.newest_from_restarts =
+            if sender == Sender::Restart { self.newest_from_restarts + 1 } else { 0 };
         self.append(envelope);
     }
 
@@ -78,7 +78,7 @@ impl<A: Actor> Inbox<A> {
     pub(crate) fn put_back(&mut self, envelope: SharedEnvelope<A>) {
         debug_assert!(!self.has_stop_request());
         // It counts as urgent, whoever has sent it.
-        self.newest_from_start = self.newest_from_start.min(self.len());
+        self.newest_from_restarts = self.newest_from_restarts.min(self.len());
         if let Some(second) = self.first.replace(envelope) {
             self.rest.push_front(second);
         }
@@ -115,10 +115,10 @@ impl<A: Actor> Inbox<A> {
         self.take_oldest(self.len())
     }
 
-    /// Returns whether a message that `start` has not sent may be unread. Those that were ahead of a call count even if
+    /// Returns whether a message that no restart has sent may be unread. Those that were ahead of a call count even if
     /// the call has left early.
     pub(crate) fn has_urgent_message(&self) -> bool {
-        self.len() > self.newest_from_start
+        self.len() > self.newest_from_restarts
     }
 
     /// Removes the messages that have a caller. There must be no request to stop.

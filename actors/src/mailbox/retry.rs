@@ -25,12 +25,10 @@ pub(crate) struct Streaks {
 /// Who has sent a message.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sender {
-    /// The `start` of the key that the message is for.
-    OwnStart,
-    /// Another step of that key.
-    OwnStep,
-    /// Any other task or thread, or a caller.
-    Outside,
+    /// The `start` that follows a failure of the key that the message is for.
+    Restart,
+    /// Any other step, task or thread, or a caller.
+    Other,
 }
 
 struct StartStreak {
@@ -92,7 +90,7 @@ impl Streaks {
         }
     }
 
-    /// Records the failure of a message that has left only messages from `start` unread. Returns for how long
+    /// Records the failure of a message that has left only messages from restarts unread. Returns for how long
     /// messages have been failing, or `None` if the inbox is shorter than at the previous failure.
     pub(crate) fn extend_messages(&mut self, now: Instant) -> Option<Duration> {
         let since = self.messages.take().and_then(MessageStreak::after_message).map(|it| it.since);
@@ -103,8 +101,9 @@ impl Streaks {
     /// Records that the inbox has accepted a one-way message.
     pub(crate) fn record_send(&mut self, sender: Sender) {
         match (sender, &mut self.start, &mut self.messages) {
-            (Sender::Outside, Some(start), _) => start.newest_send = Instant::now(),
-            (Sender::OwnStart, _, Some(messages)) => messages.surplus += 1,
+            // The key runs no other step while its `start` fails, so this is from outside.
+            (Sender::Other, Some(start), _) => start.newest_send = Instant::now(),
+            (Sender::Restart, _, Some(messages)) => messages.surplus += 1,
             _ => {}
         }
     }

@@ -128,7 +128,7 @@ impl<A: Actor> Set<A> {
             return for_timer;
         }
 
-        // Unread messages need one at once, unless `start` has sent them all, and replaces each that fails.
+        // Unread messages need one at once, unless restarts have sent them all, and replace each that fails.
         if step != Step::Message {
             return None;
         }

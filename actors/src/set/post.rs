@@ -193,8 +193,15 @@ impl<A: Actor> Set<A> {
         if state.inbox.len() >= self.settings.mailbox_capacity {
             return Err(self.count_rejection(CallError::MailboxFull));
         }
-        // No caller has to wait for a backoff, whoever it is.
-        let sender = if kind == Kind::Send { record_send(state) } else { Sender::Outside };
+        // No caller has to wait for a backoff, whoever it is. Neither does what `start` sends before any failure, as that
+        // is a finite backlog.
+        let mut sender = Sender::Other;
+        if kind == Kind::Send
+            && let Some(streaks) = &mut state.streaks
+        {
+            sender = state.activation.sender();
+            streaks.record_send(sender);
+        }
         state.inbox.push(envelope, sender);
         Ok(())
     }
@@ -220,14 +227,4 @@ impl<A: Actor> Set<A> {
             false
         });
     }
-}
-
-/// Records that a one-way message is accepted, and returns who has sent it.
-#[inline(never)]
-fn record_send<A: Actor>(state: &mut State<A>) -> Sender {
-    let sender = state.activation.sender();
-    if let Some(streaks) = &mut state.streaks {
-        streaks.record_send(sender);
-    }
-    sender
 }

@@ -519,6 +519,19 @@ fn a_finite_backlog_that_a_handler_has_sent_is_not_delayed() {
 }
 
 #[test]
+fn a_finite_backlog_that_the_first_start_has_sent_is_not_delayed() {
+    paused(async {
+        let actors = probes();
+        let failures = (0..100).fold(Act::Nothing, |act, _| act.then(send_to_self(fail_slowly())));
+        actors.shared().script("a", Step::Start, failures.then(send_to_self(Act::Note(1))));
+        actors.call("a", Act::Nothing).await.unwrap();
+        actors.shared().script("a", Step::Start, send_to_self(Act::Nothing));
+        sleep(ms(110)).await;
+        assert_eq!(actors.shared().notes("a"), [1]);
+    });
+}
+
+#[test]
 fn a_call_does_not_wait_for_an_actor_that_backs_off_from_its_own_messages() {
     paused(async {
         let actors = a_minute_after_a_failure(send_to_self(fail_slowly())).await;

@@ -87,6 +87,8 @@ impl Spin {
 #[derive(Debug, Default)]
 struct Running {
     step: Option<Step>,
+    /// Whether it has inherited one-way messages or the timer from an instance that has failed.
+    is_successor: bool,
     /// Replaces the key's plan if the step succeeds.
     draft: Plan,
     /// Whether `Actors::stop` has found this instance.
@@ -105,10 +107,13 @@ struct State {
     posted: BTreeSet<u32>,
     /// The accepted one-way messages among them.
     unread: BTreeSet<u32>,
-    /// Those of them that its `start` has not sent.
+    /// Those of them that no `start` after a failure has sent.
     urgent: BTreeSet<u32>,
-    /// Those that were unread when the last call was posted. They may need no backoff even if that call has left.
-    ahead_of_call: BTreeSet<u32>,
+    /// Those that may need no backoff: they were ahead of a call that may have left, or it is unknown whether the
+    /// `start` that has sent them follows a failure.
+    maybe_urgent: BTreeSet<u32>,
+    /// Whether the last instance has failed while a message was posted. A call then keeps the mailbox, unless it has left.
+    may_have_successor: bool,
     /// The last message that the key has sent itself.
     own_message: Option<u32>,
     /// When it last accepted a one-way message from anyone else.
@@ -165,7 +170,7 @@ impl State {
         let next = |spin: Option<Spin>| Spin { since: spin.map_or(now, |it| it.since), surplus: 0 };
         let is_certain = !self.unread.is_empty()
             && !self.has_pending_call()
-            && self.unread.is_disjoint(&self.ahead_of_call);
+            && self.unread.is_disjoint(&self.maybe_urgent);
         self.certain_spin = is_certain.then_some(next(self.certain_spin));
         self.possible_spin = (!self.posted.is_empty()).then_some(next(self.possible_spin));
     }
@@ -298,7 +303,7 @@ impl Model<'_> {
         self.state.posted.insert(id);
         if method != Method::Send {
             self.state.certain_spin = None;
-            self.state.ahead_of_call = self.state.unread.clone();
+            self.state.maybe_urgent = self.state.unread.clone();
         }
         // This holds for a full mailbox too.
         let ends_backoff = match method {
@@ -324,11 +329,17 @@ impl Model<'_> {
         if self.state.own_message != Some(id) {
             self.state.urgent.insert(id);
             self.state.newest_send = self.now;
-        } else if self.running()?.step == Some(Step::Start) {
-            self.state.change_spins(|spin| Some(Spin { surplus: spin.surplus + 1, ..spin }));
-        } else {
-            self.state.urgent.insert(id);
+            return Ok(());
         }
+        let Running { step, is_successor, .. } = *self.running()?;
+        if step != Some(Step::Start) || !is_successor && !self.state.may_have_successor {
+            self.state.urgent.insert(id);
+            return Ok(());
+        }
+        if !is_successor {
+            self.state.maybe_urgent.insert(id);
+        }
+        self.state.change_spins(|spin| Some(Spin { surplus: spin.surplus + 1, ..spin }));
         Ok(())
     }
 
@@ -355,12 +366,13 @@ impl Model<'_> {
     }
 
     fn start(&mut self) -> Verdict {
+        let is_successor = self.state.retry.is_some();
         let earliest = self.state.retry.take().map_or(AT_ONCE, |retry| retry.earliest);
         require!(Backoff, self.now >= earliest, "it has started before {earliest:?}");
         let is_needed = !self.state.is_closed() || !self.state.posted.is_empty();
         require!(Shutdown, is_needed, "it has started without a message");
         self.note(Situation::TimerOutlivesFailure, self.state.plan.timer.is_some());
-        self.state.running = Some(Running::default());
+        self.state.running = Some(Running { is_successor, ..Running::default() });
         self.begin(Step::Start)?;
         Ok(())
     }
@@ -440,6 +452,7 @@ impl Model<'_> {
         let draft = running.draft;
         match step {
             Step::Start => {
+                self.state.may_have_successor = false;
                 let has_failed = self.state.start_fails_since.take().is_some();
                 let have_waited = has_failed && !self.state.unread.is_empty();
                 self.note(Situation::MessageOutlivesFailedStart, have_waited);
@@ -460,6 +473,7 @@ impl Model<'_> {
         let now = self.now;
         let state = &mut self.state;
         let failed = state.running.take().unwrap_or_default();
+        state.may_have_successor = !state.posted.is_empty();
         let has_changed_timer = failed.step == Some(Step::Message)
             && failed.draft.timer.is_some() != state.plan.timer.is_some();
 

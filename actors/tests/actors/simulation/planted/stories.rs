@@ -279,7 +279,12 @@ fn the_oracle_rejects_a_wrong_backoff_from_own_messages() {
         }
         story.stop(StopReason::Requested)
     };
-    let once = || Story::of(1).send().spin();
+    // What the first instance has sent is a finite backlog.
+    let after_first = || Story::of(1).send().spin().spin();
+    recovers(after_first()).assert_valid();
+    recovers(after_first().pass(50)).breaks(Rule::OnTime);
+
+    let once = || Story::in_outage().pass(100).spin();
     recovers(once()).assert_valid();
     recovers(once().pass(50)).breaks(Rule::OnTime);
 
