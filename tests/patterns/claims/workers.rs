@@ -70,6 +70,16 @@ fn an_expiry_wakes_one_request_if_no_other_worker_waits() {
 }
 
 #[test]
+fn the_expiry_of_a_worker_without_requests_sends_no_other_to_the_back() {
+    let queue = Queue::with(2);
+    let workers = ["ann", "bob"].map(|name| queue.worker(name));
+    let _hang = workers.each_ref().map(claim);
+    let tasks = [(); 4].map(|()| Task::waiting(workers[1].next()));
+    queue.world.jump(RECLAIMED + TICK);
+    assert_eq!(tasks.each_ref().map(Task::is_woken), [true, true, false, false]);
+}
+
+#[test]
 fn two_workers_whose_claims_expire_together_both_go_to_the_back() {
     let queue = Queue::with(2);
     let workers = ["ann", "bob"].map(|name| queue.worker(name));
