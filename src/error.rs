@@ -6,6 +6,10 @@ use core::time::Duration;
 
 use crate::id::{HolderId, Token};
 
+/// The message of every error for a grantor that did not respond.
+#[cfg(feature = "leases")]
+pub(crate) const UNREACHABLE: &str = "the grantor cannot be reached";
+
 /// The reason why a lease was not granted.
 ///
 /// # Example

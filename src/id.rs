@@ -97,6 +97,7 @@ impl HolderId {
     }
 
     /// Returns a later id of the same call of [`mint_many`](Self::mint_many).
+    #[cfg(feature = "leases")]
     #[inline]
     pub(crate) fn plus(self, offset: usize) -> Self {
         Self(self.0.saturating_add(offset as u64))

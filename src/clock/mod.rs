@@ -7,6 +7,7 @@ mod manual;
 mod quanta;
 mod rate;
 mod std_clock;
+#[cfg(feature = "leases")]
 pub(crate) mod token_base;
 #[cfg(feature = "tokio")]
 mod tokio;

@@ -7,6 +7,10 @@
 //! [`CEILING`] stays above every token that this process has issued, and no instance starts below it.
 //!
 //! The tokens of a table have a scale of their own, in `table/store/incarnations.rs`.
+#![cfg_attr(
+    not(any(feature = "jobs", feature = "pool", feature = "testing")),
+    allow(dead_code, reason = "`TokenCounter` is for leases without a table")
+)]
 
 use std::time::UNIX_EPOCH;
 

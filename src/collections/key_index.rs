@@ -9,6 +9,7 @@
 //! abandoned at any point.
 //!
 //! No call pays for all entries: the [buckets] are split and merged one at a time, and the entries never move.
+#![cfg_attr(not(feature = "jobs"), allow(dead_code, reason = "the job queue uses the rest"))]
 
 mod bucket;
 mod buckets;

@@ -3,13 +3,11 @@
 use core::error::Error;
 use core::fmt;
 
+use crate::error::UNREACHABLE;
 use crate::sync::std_arc::Arc;
 
 /// The maximum length of a pattern's name, in bytes.
 pub(crate) const MAX_NAME_LEN: usize = 256;
-
-/// The message of every error for a grantor that did not respond.
-pub(crate) const UNREACHABLE: &str = "the grantor cannot be reached";
 
 /// The error of [`Leases::list`](crate::Leases::list).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,41 +1,7 @@
-//! The values that a grantor stores with its grants, and the rows of a listing.
-
-use core::fmt;
+//! The rows of a listing.
 
 use crate::id::Token;
 use crate::sync::std_arc::Arc;
-
-/// A versioned value to store with a grant, such as a leader's address. See [values and listing](super#values-and-listing).
-#[derive(Clone, PartialEq, Eq)]
-pub struct Payload(Arc<(u64, Box<[u8]>)>);
-
-impl Payload {
-    /// The maximum length of a value, in bytes.
-    pub const MAX_LEN: usize = 4096;
-
-    pub(crate) fn new(version: u64, bytes: impl Into<Box<[u8]>>) -> Self {
-        Self(Arc::new((version, bytes.into())))
-    }
-
-    /// Returns the version, from 1 to `i64::MAX`. Messages can be reordered, so keep the highest version of each grant.
-    #[must_use]
-    pub fn version(&self) -> u64 {
-        self.0.0
-    }
-
-    /// Returns the value: up to [`MAX_LEN`](Self::MAX_LEN) arbitrary bytes. An empty value differs from no value.
-    #[must_use]
-    pub fn bytes(&self) -> &[u8] {
-        &self.0.1
-    }
-}
-
-impl fmt::Debug for Payload {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut fields = f.debug_struct("Payload");
-        fields.field("version", &self.version()).field("len", &self.bytes().len()).finish()
-    }
-}
 
 /// A lease that was held, by any process, when the grantor took a listing.
 ///

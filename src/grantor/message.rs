@@ -1,4 +1,8 @@
 //! What all requests to a grantor have in common: an id, a resource, and the client that receives the answer.
+#![cfg_attr(
+    not(feature = "testing"),
+    allow(dead_code, reason = "the fault injection uses the rest")
+)]
 
 use core::fmt;
 use core::hash::BuildHasher;

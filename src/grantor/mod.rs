@@ -134,11 +134,13 @@ mod request;
 mod timing;
 
 pub use error::{ListError, OpenError};
-pub use listed::{Listed, Payload};
+pub use listed::Listed;
 pub use message::RequestId;
 pub use pool::Pool;
 pub use request::{Ask, Find, List, Release, Renew, Request, Revoke};
 pub use timing::{Timing, TimingError};
+
+pub use crate::payload::Payload;
 
 /// A connection to a service that grants leases to several processes. It must follow the [rules](self#the-rules).
 ///

@@ -1,14 +1,19 @@
 //! The requests to a grantor, and their answers.
+#![cfg_attr(
+    not(feature = "testing"),
+    allow(dead_code, reason = "the fault injection uses the rest")
+)]
 
 use core::fmt;
 use core::task::Waker;
 use core::time::Duration;
 use std::task::Wake;
 
-use super::listed::{Listed, Payload};
+use super::listed::Listed;
 use super::message::{Answer, Message, RequestId};
 use super::pool::Pool;
 use crate::id::Token;
+use crate::payload::Payload;
 use crate::sync::std_arc::Arc;
 
 /// A request to a grantor. Respond by calling one of its methods. Dropping it means "unknown", and the client retries.

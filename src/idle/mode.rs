@@ -1,4 +1,5 @@
 //! Decides how the leases of one `Leases` are kept during long calls and waits.
+#![cfg_attr(not(feature = "jobs"), allow(dead_code, reason = "the job queue uses the rest"))]
 
 use core::task::Waker;
 use core::time::Duration;

@@ -2,6 +2,10 @@
 //!
 //! The event's wake-up marks the relay as woken and lists it, and the task's next poll removes the mark. A probe only sets a
 //! flag, which that poll removes too. The task never locks a relay or a line, so its pause delays no probe.
+#![cfg_attr(
+    not(all(feature = "jobs", feature = "patterns")),
+    allow(dead_code, reason = "the job queue and the patterns use the rest")
+)]
 
 use core::mem::{ManuallyDrop, offset_of};
 use core::task::Waker;

@@ -7,13 +7,16 @@
 
 pub(crate) mod hasher;
 pub(crate) mod into_key;
+#[cfg(feature = "leases")]
 pub(crate) mod sited;
+#[cfg(feature = "leases")]
 pub(crate) mod text;
 
 use core::any::TypeId;
 use core::hash::Hash;
 use core::mem::MaybeUninit;
 
+#[cfg(feature = "leases")]
 use self::sited::Sited;
 use crate::mem::os::simulated::Words;
 use crate::sync::UnsafeCell;
@@ -172,6 +175,7 @@ macro_rules! is_string_or_integer {
 
 /// Returns whether the key's methods are known to be consistent, and neither to panic nor to call back.
 /// The optimiser folds this.
+#[cfg(feature = "leases")]
 #[inline(always)]
 pub(crate) fn is_standard<K: 'static>() -> bool {
     is_string_or_integer!(K, Bare) || is_standard_of_lock::<K>()
@@ -188,6 +192,7 @@ pub(crate) fn is_standard_lookup<K: 'static, Q: ?Sized>() -> bool {
 }
 
 /// Returns whether the key is a [standard](is_standard) one of a keyed lock. The optimiser folds this.
+#[cfg(feature = "leases")]
 #[inline]
 pub(crate) fn is_standard_of_lock<K: 'static>() -> bool {
     is_string_or_integer!(K, Sited)

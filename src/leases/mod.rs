@@ -27,16 +27,19 @@ mod state;
 mod table;
 mod unwind;
 
+#[cfg(feature = "jobs")]
 pub(crate) use api::composite::yield_once;
 pub(crate) use api::keyed_lock::LockLease;
+#[cfg(feature = "values")]
 pub(crate) use common::shutdown::{Listener, Phase};
 pub(crate) use fast_path::acquire::STOPPED_AT;
-#[cfg(feature = "distributed")]
+#[cfg(feature = "patterns")]
 pub(crate) use remote::{
     named::prefix,
     replies::Grants,
     scope::{Connection, Query, Scope, Shadow},
 };
+#[cfg(feature = "jobs")]
 pub(crate) use state::loss_alarm::{LossAlarm, LossAlarms};
 
 pub use api::acquire::Acquire;

@@ -161,6 +161,7 @@ impl<K: Key> RwLeases<K> {
     }
 
     /// Takes over new leases, to which the caller keeps no other handle.
+    #[cfg(feature = "testing")]
     pub(crate) fn wrap(leases: Leases<K>) -> Self {
         Self(leases)
     }

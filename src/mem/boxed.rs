@@ -10,6 +10,7 @@ pub(crate) fn boxed_slice<T>(len: usize, make: &dyn Fn(usize) -> T) -> Box<[T]> 
 }
 
 /// Like [`boxed_slice`], for an array. `Box::new` would build that on the stack, and copy it several times.
+#[cfg(feature = "leases")]
 pub(crate) fn boxed_array<T, const N: usize>(make: &dyn Fn(usize) -> T) -> Box<[T; N]> {
     let Ok(array) = boxed_slice(N, make).try_into() else { unreachable!("it has N values") };
     array

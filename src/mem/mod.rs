@@ -5,5 +5,7 @@ pub(crate) mod boxed;
 pub(crate) mod os;
 pub(crate) mod prefetch;
 pub(crate) mod reserve;
+#[cfg(feature = "leases")]
 pub(crate) mod spaced;
+#[cfg(feature = "leases")]
 pub(crate) mod zeroed;

@@ -136,6 +136,7 @@ pub(crate) struct Items {
 
 impl Items {
     /// Describes a slice. To be purged, all its bytes must be in atomics or cells, or be padding.
+    #[cfg(feature = "leases")]
     #[inline]
     pub(crate) fn of<T>(slice: &[T]) -> Self {
         let start = NonNull::from(slice).cast();

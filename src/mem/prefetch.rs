@@ -14,6 +14,7 @@ pub(crate) fn prefetch<T>(at: *const T) {
 }
 
 /// Like [`prefetch`], but takes the line from other cores at once, so that a CAS needs no second round trip.
+#[cfg(any(feature = "leases", feature = "sessions"))]
 #[inline(always)]
 pub(crate) fn prefetch_for_write<T>(at: *const T) {
     // The intrinsic emits this only with an unstable target feature. Processors that lack it execute it as a no-op.

@@ -63,6 +63,7 @@ fn is_unwanted() -> bool {
 
 impl JobEvent {
     /// Returns whether only `tracing` wants the event.
+    #[cfg(any(feature = "jobs", feature = "tracing"))]
     #[inline]
     pub(crate) fn is_minor(self) -> bool {
         matches!(self, Self::Failed | Self::Postponed)

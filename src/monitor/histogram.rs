@@ -48,6 +48,7 @@ impl Histogram {
     }
 
     /// Adds a duration.
+    #[cfg(feature = "leases")]
     pub(crate) fn record(&mut self, time: Duration) {
         // Most waits are short, and skip the search.
         let is_short = time <= BOUNDS[0];

@@ -9,6 +9,7 @@
 //! - `pauses`: how long the process did not run, for choosing a term
 
 pub(crate) mod attempts;
+#[cfg(feature = "leases")]
 pub(crate) mod cycles;
 pub(crate) mod figures;
 pub(crate) mod histogram;
@@ -21,4 +22,5 @@ pub(crate) mod reporter;
 pub(crate) mod stats;
 pub(crate) mod text;
 mod unwind;
+#[cfg(feature = "leases")]
 pub(crate) mod wait_graph;

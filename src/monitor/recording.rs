@@ -54,6 +54,7 @@ impl<K> Clone for Recording<K> {
 }
 
 impl<K> Recording<K> {
+    #[cfg(feature = "leases")]
     pub(crate) fn new(log: Arc<Log<K>>) -> Self {
         Self { log }
     }

@@ -92,6 +92,7 @@ pub struct Stats {
 
 impl Stats {
     /// Returns the metrics of two disjoint sets of leases together, with the sources of the first.
+    #[cfg(feature = "leases")]
     pub(crate) fn plus(&self, other: &Self) -> Self {
         Self {
             grants: self.grants + other.grants,

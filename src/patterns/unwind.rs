@@ -3,9 +3,7 @@
 use core::panic::RefUnwindSafe;
 
 use super::changes::Changes;
-use super::flights::{Flights, Follower, Join, Leader};
 use super::leadership::{Campaign, Candidate, Election, FindLeader};
-use super::map::LeasedMap;
 use super::reads::{ReadLease, Reading};
 use super::registry::{Entry, Find, FindOrRegister, Provider, Register, Registration, Registry};
 use super::shards::{Member, Shards};
@@ -13,14 +11,6 @@ use crate::key::Key;
 use crate::sync::unwind::unwind_safe;
 
 unwind_safe! {
-    [K: Key, T: RefUnwindSafe] Flights<K, T>;
-    [K: Key, T: RefUnwindSafe] Join<K, T>;
-    [K: Key, T: RefUnwindSafe] Leader<K, T>;
-    [K: Key, T: RefUnwindSafe] Follower<K, T>;
-
-    // An update that panics poisons its key. A read does not.
-    [K: Key, V: RefUnwindSafe] LeasedMap<K, V>;
-
     [T: RefUnwindSafe, K: Key] ReadLease<T, K>;
     [T: RefUnwindSafe, K: Key] Reading<T, K>;
 

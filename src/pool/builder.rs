@@ -56,7 +56,7 @@ impl Pool {
 /// use std::time::Duration;
 ///
 /// let pool = Pool::builder(8, Duration::from_secs(30)).max_capacity(1_000).max_hung_threads(16).build()?;
-/// # Ok::<(), leasehold::runner::RunError>(())
+/// # Ok::<(), leasehold::pool::RunError>(())
 /// ```
 #[must_use = "call `build` to start the pool"]
 pub struct Builder {

@@ -43,3 +43,5 @@ pub use error::PoolError;
 pub use handle::{Pool, Stats};
 pub use run::Run;
 pub use work::Work;
+
+pub use crate::threads::RunError;

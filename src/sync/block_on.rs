@@ -63,6 +63,7 @@ locals! {
 }
 
 /// Like [`block_until`], for a future that is often ready at once. It reuses the waker of the thread's last call.
+#[cfg(feature = "values")]
 #[inline]
 pub(crate) fn block_until_with_spare<F: Future + ?Sized>(
     future: Pin<&mut F>,

@@ -28,6 +28,7 @@ impl CloseSignal {
     }
 
     /// Adds a listener, or calls it now if the signal was raised.
+    #[cfg(any(feature = "jobs", feature = "patterns", feature = "pool"))]
     pub(crate) fn listen(&self, listener: Weak<dyn CloseListener>) {
         let mut guard = self.0.lock();
         let Some(listeners) = &mut *guard else {
@@ -43,6 +44,7 @@ impl CloseSignal {
     }
 
     /// Frees what is left of the listeners that were dropped.
+    #[cfg(feature = "leases")]
     #[inline]
     pub(crate) fn shrink_to_fit(&self) {
         if let Some(listeners) = &mut *self.0.lock() {

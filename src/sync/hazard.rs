@@ -15,9 +15,11 @@
 //! epochs, it would hold back all memory. Readers use hazard pointers through a [pin](crate::sync::pin) or a [`domain`],
 //! or keep a [`sticky`] one.
 
+#[cfg(feature = "leases")]
 pub(crate) mod domain;
 #[cfg(leasehold_loom)]
 pub(crate) mod modelled;
+#[cfg(feature = "leases")]
 pub(crate) mod retired;
 pub(crate) mod sticky;
 

@@ -3,6 +3,10 @@
 //! A thread starts in the *lane* that its [number](thread_number) selects. A pool may have many more threads than there
 //! are lanes, but few of them run at a time. So a thread that collides with another one [moves](Lanes::leave) to a
 //! random other lane, and stays there until its next collision. Any thread may use any lane: the choice affects only speed.
+#![cfg_attr(
+    not(all(feature = "leases", feature = "sessions")),
+    allow(dead_code, reason = "`Leases` and `Sessions` use the rest")
+)]
 
 use core::cell::Cell;
 

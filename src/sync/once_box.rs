@@ -40,6 +40,7 @@ impl<T> OnceBox<T> {
     }
 
     /// Returns whether the box has a value. Unlike [`get`](Self::get), it is never stale in a model.
+    #[cfg(feature = "leases")]
     #[inline]
     pub(crate) fn is_set(&mut self) -> bool {
         cfg_select! {
@@ -57,6 +58,7 @@ impl<T> OnceBox<T> {
     }
 
     /// Like [`get_or_init`](Self::get_or_init), for a value that is too large to be built on the stack.
+    #[cfg(feature = "leases")]
     #[inline]
     pub(crate) fn get_or_init_boxed(&self, make: impl FnOnce() -> Box<T>) -> &T {
         match self.get() {

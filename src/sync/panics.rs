@@ -37,6 +37,7 @@ fn discard(payload: Box<dyn Any + Send>) {
 }
 
 /// Returns the message of a panic, and drops its payload.
+#[cfg(any(feature = "jobs", feature = "pool"))]
 pub(crate) fn message(payload: Box<dyn Any + Send>) -> String {
     let formatted = payload.downcast_ref::<String>().map(String::as_str);
     let message = formatted.or(payload.downcast_ref::<&str>().copied());

@@ -2,6 +2,7 @@
 //!
 //! It uses the primitives of `std`. Those of `parking_lot` list sleeping threads in a process-wide table, and a forked
 //! child would follow that list into the stacks of threads that it does not have.
+#![cfg_attr(not(feature = "pool"), allow(dead_code, reason = "only the pool spins"))]
 
 use core::hint::spin_loop;
 use core::mem;

@@ -33,6 +33,7 @@ impl StopSignal {
         state.1.take()
     }
 
+    #[cfg(feature = "jobs")]
     pub(crate) fn is_raised(&self) -> bool {
         self.0.lock().0
     }

@@ -6,6 +6,10 @@
 //! - [`WakeOnDrop`] defers it until that waker has returned, which bounds the recursion of a chain of handovers.
 //! - [`wake_all`] runs it at once. The end of a lease relies on that: a registry removes its entry in a waker, which
 //!   must have run before the key is granted again.
+#![cfg_attr(
+    not(all(feature = "leases", feature = "sessions")),
+    allow(dead_code, reason = "`Leases` and `Sessions` use the rest")
+)]
 
 use core::cell::Cell;
 use core::mem::DropGuard;

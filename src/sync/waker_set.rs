@@ -1,4 +1,5 @@
 //! The wakers of futures that wait for one thing.
+#![cfg_attr(not(feature = "leases"), allow(dead_code, reason = "`Leases` use the rest"))]
 
 use core::task::Waker;
 

@@ -13,6 +13,7 @@
 //! supervisor calls `staff` again after each delay that it returns. If the system refuses a thread, the tasks stay queued.
 //!
 //! All state is under one lock, which is held neither during a task nor during a spawn.
+#![cfg_attr(not(feature = "sessions"), allow(dead_code, reason = "`Sessions` use the rest"))]
 
 use core::time::Duration;
 use std::collections::{HashSet, VecDeque};

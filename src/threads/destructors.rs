@@ -4,6 +4,10 @@
 //! destructor. So if its destructors block or fall behind, the crew finds a waiting task and adds a thread.
 //!
 //! More threads than CPUs help only if the destructors sleep. Otherwise they would take the CPUs from the program.
+#![cfg_attr(
+    not(all(feature = "jobs", feature = "sessions")),
+    allow(dead_code, reason = "the runner and `Sessions` each use a part")
+)]
 
 use core::cell::{Cell, OnceCell};
 use core::task::Waker;

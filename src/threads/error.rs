@@ -1,4 +1,4 @@
-//! The error of the types that own threads. Its public path is `runner::RunError`.
+//! The error of the types that own threads. Both `runner` and `pool` export it.
 
 use core::error::Error;
 use core::fmt;

@@ -1,5 +1,6 @@
 //! Detects that the process was made by `fork`. A child process has a copy of all memory, but only the thread that
 //! forked.
+#![cfg_attr(not(feature = "leases"), allow(dead_code, reason = "`Leases` use the rest"))]
 
 use core::marker::PhantomData;
 use core::time::Duration;

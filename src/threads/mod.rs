@@ -14,9 +14,12 @@
 
 pub(crate) mod alarm;
 pub(crate) mod crew;
+#[cfg(any(feature = "leases", feature = "sessions"))]
 pub(crate) mod destructors;
+#[cfg(any(feature = "jobs", feature = "pool"))]
 mod error;
 pub(crate) mod fork;
+#[cfg(any(feature = "jobs", feature = "pool"))]
 mod launch;
 pub(crate) mod log;
 pub(crate) mod processors;
@@ -25,11 +28,15 @@ pub(crate) mod shared_thread;
 pub(crate) mod sole;
 #[cfg(feature = "tracing")]
 pub(crate) mod span;
+#[cfg(any(feature = "jobs", feature = "pool"))]
 mod supervisor;
 pub(crate) mod wait_budget;
 
+#[cfg(any(feature = "jobs", feature = "pool"))]
 pub use error::RunError;
+#[cfg(any(feature = "jobs", feature = "pool"))]
 pub(crate) use launch::{ThreadSettings, thread_setters};
+#[cfg(any(feature = "jobs", feature = "pool"))]
 pub(crate) use supervisor::{
     Errand, KEEP_ALIVE, MAX_TERM, OwnSeat, PATIENCE, ThreadSupervisor, Watchdog,
 };

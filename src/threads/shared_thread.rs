@@ -22,6 +22,7 @@
 //!
 //! Jobs run in the order in which they became due, so a job that always has more to do does not keep others waiting for
 //! longer than one of its runs takes.
+#![cfg_attr(not(feature = "leases"), allow(dead_code, reason = "`Leases` use the rest"))]
 
 #[cfg(leasehold_loom)]
 pub(crate) mod modelled;

@@ -1,4 +1,5 @@
 //! How long one call of `shrink_to_fit` waits for other threads: for another shrinker, for requests, and for a sweep.
+#![cfg_attr(not(feature = "leases"), allow(dead_code, reason = "`Leases` use the rest"))]
 
 use core::cell::Cell;
 use core::marker::PhantomData;

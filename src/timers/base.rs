@@ -1,4 +1,8 @@
 //! A clock with its timers, behind a trait object.
+#![cfg_attr(
+    not(all(feature = "distributed", feature = "jobs")),
+    allow(dead_code, reason = "remote leases and the job queue use the rest")
+)]
 
 use core::task::Waker;
 use core::time::Duration;

@@ -15,7 +15,12 @@ pub(crate) trait Withdraw: Send + Sync {
 }
 
 /// Creating one allocates nothing.
-#[allow(missing_debug_implementations, private_interfaces, reason = "only a sealed trait names it")]
+#[allow(
+    missing_debug_implementations,
+    private_interfaces,
+    unreachable_pub,
+    reason = "only a sealed trait names it"
+)]
 pub enum OnTimeout {
     Wake(Waker),
     /// The queue has the task's waker.

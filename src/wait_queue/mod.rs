@@ -40,6 +40,10 @@
 //!
 //! The job queue finds its waiters by worker too, and the queue of a remote lease is at the grantor. So those have their own
 //! maps of waiters, and use only [`Signal`] and [`RollCalls`].
+#![cfg_attr(
+    not(feature = "distributed"),
+    allow(dead_code, unused_imports, reason = "each kind of wait uses only a part")
+)]
 
 mod queue;
 mod signal;

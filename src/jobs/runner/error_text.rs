@@ -11,8 +11,8 @@ use core::iter::successors;
 use std::io;
 
 use super::retry::{Permanent, Retry, RetryIn};
-#[cfg(feature = "patterns")]
-use crate::patterns::flights::SharedError;
+#[cfg(feature = "values")]
+use crate::values::flights::SharedError;
 
 /// The most causes in one text. A chain of sources may be a cycle.
 const MAX_CAUSES: usize = 32;
@@ -115,7 +115,7 @@ impl<'a> Erased<'a> {
     fn as_std_error(self) -> Option<&'a dyn Error> {
         // SAFETY: the structs have no lifetimes, and the value outlives `'a`, so a trait object in it does too.
         unsafe {
-            #[cfg(feature = "patterns")]
+            #[cfg(feature = "values")]
             if let Some(error) = self.cast_sized::<SharedError>() {
                 return Some(error);
             }

@@ -1,4 +1,5 @@
 //! A request that consists of several others, and the steps that such requests share.
+#![cfg_attr(not(feature = "distributed"), allow(dead_code, reason = "remote leases use the rest"))]
 
 use core::future::{Future, poll_fn};
 use core::mem;

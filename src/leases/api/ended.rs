@@ -1,4 +1,5 @@
 //! Waiting for the end of a lease.
+#![cfg_attr(not(feature = "jobs"), allow(dead_code, reason = "the runner uses the rest"))]
 
 use core::fmt;
 use core::future::{Future, poll_fn};

@@ -1,4 +1,8 @@
 //! The methods of `Leases` that only the patterns need.
+#![cfg_attr(
+    not(all(feature = "jobs", feature = "patterns")),
+    allow(dead_code, reason = "the job queue and the patterns use the rest")
+)]
 
 use core::time::Duration;
 

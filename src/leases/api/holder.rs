@@ -1,4 +1,8 @@
 //! The holder of leases: it makes requests, and can end all that it has.
+#![cfg_attr(
+    not(all(feature = "jobs", feature = "patterns")),
+    allow(dead_code, reason = "the job queue and the patterns use the rest")
+)]
 
 use core::fmt;
 use core::mem::ManuallyDrop;

@@ -67,6 +67,7 @@ impl<K: Key> Lease<K> {
     }
 
     /// Undoes [`new`](Self::new).
+    #[cfg(feature = "distributed")]
     pub(in crate::leases) fn into_tenure(self) -> Tenure<K> {
         // SAFETY: the lease is neither used nor dropped.
         unsafe { ManuallyDrop::take(&mut ManuallyDrop::new(self).tenure) }
@@ -78,11 +79,13 @@ impl<K: Key> Lease<K> {
     }
 
     /// Has the task probed in each later wait, as others rely on it without queueing for its key.
+    #[cfg(feature = "patterns")]
     pub(crate) fn probe_always(&mut self) {
         self.tenure.probe_always();
     }
 
     /// Drops the task's waker after a wait whose event will not wake it any more.
+    #[cfg(feature = "patterns")]
     pub(crate) fn forget_task(&mut self) {
         self.tenure.forget_task();
     }

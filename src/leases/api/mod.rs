@@ -36,6 +36,7 @@ mod shrink;
 mod test_hooks;
 #[cfg(feature = "tokio")]
 mod tokio;
+#[cfg(feature = "jobs")]
 mod unshared;
 mod wait;
 pub(super) mod watch;

@@ -1,4 +1,8 @@
 //! A view of a lease for threads and tasks other than its work: it can check the lease, and not renew it.
+#![cfg_attr(
+    not(all(feature = "jobs", feature = "patterns")),
+    allow(dead_code, reason = "the job queue and the patterns use the rest")
+)]
 
 use core::mem::offset_of;
 use core::task::{Poll, Waker};

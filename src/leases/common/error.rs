@@ -7,7 +7,7 @@ use std::io;
 
 use super::role::{MAX_PERMITS, MAX_REMOTE_HOLDERS};
 use crate::error::TryAcquireError;
-use crate::grantor::error::UNREACHABLE;
+use crate::error::UNREACHABLE;
 use crate::id::Token;
 use crate::sync::std_arc::Arc;
 use crate::timers::Timebase;
@@ -58,12 +58,14 @@ pub enum AcquireError {
 }
 
 impl AcquireError {
+    #[cfg(feature = "distributed")]
     pub(in crate::leases) fn remote_max_waiters() -> Self {
         let reason =
             "`max_waiters` needs in-process leases: with remote ones, use `timeout` or `if_free`";
         Self::Failed(reason.into())
     }
 
+    #[cfg(feature = "distributed")]
     #[cold]
     pub(in crate::leases) fn reserved_key(key: &str) -> Self {
         let reason = "has a shape that is reserved for the stored keys of other leases";

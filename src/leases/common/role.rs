@@ -1,12 +1,13 @@
 //! How a key is held: by a plain lease, a permit, or a shared or exclusive lease.
-
-use crate::grantor::Pool;
+#![cfg_attr(not(feature = "distributed"), allow(dead_code, reason = "for remote leases"))]
 
 /// The largest limit of [`Holder::permit`](crate::Holder::permit) in process. Remote backends allow [`MAX_REMOTE_HOLDERS`].
 pub const MAX_PERMITS: usize = 1 << 16;
 
 /// The most permits, and the most concurrent readers, of one key on a remote backend such as PostgreSQL.
-pub const MAX_REMOTE_HOLDERS: usize = Pool::MAX_SLOTS as usize;
+pub const MAX_REMOTE_HOLDERS: usize = 64;
+#[cfg(feature = "distributed")]
+const _: () = assert!(MAX_REMOTE_HOLDERS == crate::grantor::Pool::MAX_SLOTS as usize);
 
 /// The kind of a lease, as reported in [`Holding`](crate::Holding) and [`End`](crate::End).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

@@ -1,4 +1,5 @@
 //! How far a shutdown has come, for futures that have no request or valid lease through which they would notice it.
+#![cfg_attr(not(feature = "values"), allow(dead_code, reason = "`Flights` use the rest"))]
 
 use core::task::Waker;
 

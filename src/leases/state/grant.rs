@@ -2,6 +2,10 @@
 //!
 //! A holder checks its leases *ahead* of time: a lease has expired for its holder some ticks before its deadline. What
 //! the holder began in time may last for that long before the next holder is granted the key.
+#![cfg_attr(
+    not(all(feature = "jobs", feature = "patterns")),
+    allow(dead_code, reason = "the job queue and the patterns use the rest")
+)]
 
 use core::task::{Poll, Waker};
 use core::time::Duration;

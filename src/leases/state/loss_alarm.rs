@@ -2,6 +2,7 @@
 //!
 //! A watcher costs each lease several allocations. An alarm is registered once, and a lease stores only its number. The
 //! alarm rings when a call or a timer finds that lease lost, but it sets no timer itself.
+#![cfg_attr(not(feature = "jobs"), allow(dead_code, reason = "the runner uses the rest"))]
 
 use core::task::Waker;
 

@@ -1,4 +1,5 @@
 //! A remote lease as its holder and the connection share it.
+#![cfg_attr(not(feature = "distributed"), allow(dead_code, reason = "a variant of `Grant`"))]
 
 use crate::id::{HolderId, Token};
 use crate::leases::common::deadline::{Deadline, Epoch, Until};

@@ -7,6 +7,7 @@
 //!
 //! The caller sees to it that a resource is granted again only when [`excludes_for`](Keeper::excludes_for) has
 //! returned 0 for the lease before. From then on that lease cannot be renewed.
+#![cfg_attr(not(feature = "jobs"), allow(dead_code, reason = "the job queue uses the rest"))]
 
 use core::time::Duration;
 

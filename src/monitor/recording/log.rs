@@ -1,4 +1,5 @@
 //! What a recording keeps: a bounded number of waits, leases and refused writes.
+#![cfg_attr(not(feature = "leases"), allow(dead_code, reason = "`Leases` use the rest"))]
 
 use core::mem;
 use core::time::Duration;

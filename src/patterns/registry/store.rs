@@ -3,7 +3,7 @@
 //! A lookup locks only the stripe of its key. The [directory](super::directory) changes a stripe only while it holds its own
 //! lock, so lookups see the changes in the order in which watchers receive them.
 //!
-//! This is not a [`Striped`](crate::patterns::striped::Striped), which has 64 stripes for every key type. An election needs only one stripe.
+//! This is not a [`Striped`](crate::values::striped::Striped), which has 64 stripes for every key type. An election needs only one stripe.
 //!
 //! Keys and values are the user's code. So entries are only cloned under a stripe's lock, and compared or dropped after it.
 
@@ -21,11 +21,11 @@ use crate::key::Key;
 use crate::key::hasher::DefaultHashBuilder;
 use crate::leases::Watch;
 use crate::mem::boxed::boxed_slice;
-use crate::patterns::striped::mix;
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::Arc;
 use crate::sync::swap::{ArcSwapOption, Guard};
 use crate::sync::{IS_MODEL, Lock};
+use crate::values::striped::mix;
 
 const STRIPE_BITS: u32 = if IS_MODEL { 1 } else { 6 };
 

@@ -1,4 +1,5 @@
 //! Finding the slot of a key or a lease under a pin, and inserting a requested key if it has none.
+#![cfg_attr(not(feature = "sessions"), allow(dead_code, reason = "`Sessions` use the rest"))]
 
 use core::borrow::Borrow;
 use core::hash::BuildHasher;

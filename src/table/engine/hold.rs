@@ -131,6 +131,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
     /// Returns for how many ticks a lease keeps others from its resource, valid or not. 0: another holder can be
     /// granted the resource now, or was.
+    #[cfg(feature = "leases")]
     pub(crate) fn excludes_for(&self, id: GrantId) -> u64 {
         let pinned = self.pin();
         loop {
@@ -150,6 +151,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Returns whether requests are queued for the resource of a lease.
+    #[cfg(feature = "leases")]
     pub(crate) fn has_waiters(&self, id: GrantId) -> bool {
         let pinned = self.pin();
         let ctx = self.ctx(self.clock.now(), &pinned);

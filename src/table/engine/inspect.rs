@@ -1,4 +1,5 @@
 //! What other holders can do with a lease: inspect it, and revoke it.
+#![cfg_attr(not(feature = "leases"), allow(dead_code, reason = "`Leases` use the rest"))]
 
 use core::borrow::Borrow;
 use core::hash::BuildHasher;

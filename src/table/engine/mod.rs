@@ -88,6 +88,7 @@ pub(crate) mod by_grant;
 pub(crate) mod by_key;
 pub(crate) mod evict;
 pub(crate) mod find;
+#[cfg(feature = "leases")]
 pub(crate) mod first_try;
 pub(crate) mod grant;
 pub(crate) mod hand_over;
@@ -97,12 +98,14 @@ pub(crate) mod inspect;
 pub(crate) mod linked;
 pub(crate) mod merge;
 pub(crate) mod new_key;
+#[cfg(feature = "leases")]
 pub(crate) mod permit_host;
 pub(crate) mod reacquire;
 pub(crate) mod release;
 pub(crate) mod renew;
 pub(crate) mod replace;
 pub(crate) mod report;
+#[cfg(feature = "sessions")]
 pub(crate) mod sessions;
 pub(crate) mod shard;
 pub(crate) mod shrink;

@@ -174,6 +174,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
     /// Like [`renew_ahead`](Self::renew_ahead), but also shortens the lease. The term is cut to the longest one. The metrics
     /// do not count this.
+    #[cfg(feature = "leases")]
     pub(crate) fn adjust_term(
         &self,
         handle: &Handle,

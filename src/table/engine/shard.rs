@@ -1,4 +1,5 @@
 //! A shard: the directory and the queues of some of the hashes, and the counter of their incarnations.
+#![cfg_attr(not(feature = "leases"), allow(dead_code, reason = "`Leases` use the rest"))]
 
 use core::ptr::NonNull;
 

@@ -1,4 +1,5 @@
 //! The parts of a table, which all its handles share.
+#![cfg_attr(not(feature = "leases"), allow(dead_code, reason = "`Leases` use the rest"))]
 
 use core::any::Any;
 use core::hash::BuildHasher;

@@ -224,6 +224,7 @@ impl Progress {
 
     /// Counts a destructor that has returned, however long it took. Producers adapt to slow destructors too, as a program
     /// cannot see their backlog.
+    #[cfg(feature = "sessions")]
     #[inline]
     pub(crate) fn record_destructor(&mut self, backpressure: &Backpressure) {
         self.events += 1;

@@ -3,6 +3,7 @@
 //! If the slot still has that word, under the identity of the grant, the lease is there. So checking, renewing and
 //! releasing usually take one look at the slot. If not, the caller searches for the lease by its identity, and the
 //! handle [follows](Handle::follow) it.
+#![cfg_attr(not(feature = "leases"), allow(dead_code, reason = "`Leases` use the rest"))]
 
 use crate::id::{HolderId, Token};
 use crate::sync::atomic::{AtomicU64, Ordering};

@@ -43,6 +43,7 @@ impl Horizon {
     }
 
     /// Returns whether a sweep at `now` would find no page due.
+    #[cfg(feature = "sessions")]
     pub(crate) fn is_after(&self, now: u64) -> bool {
         // Acquire: if a sweep has cleared this bound, the next load finds it in the other.
         let listed = self.listed.load(Ordering::Acquire);

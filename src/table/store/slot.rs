@@ -202,6 +202,7 @@ impl<K> Slot<K> {
 
     /// Replaces the holder of the lease of `stamp`, which is `old` or was missed by a copy. Only the lease's winner calls
     /// this, and changes the word afterwards. It has no effect once a later grant has stored its holder.
+    #[cfg(feature = "sessions")]
     #[inline]
     pub(crate) fn replace_holder(&self, stamp: u64, old: HolderId, new: HolderId) {
         let replaceable = [word::holder_bits(stamp, old.get()), Self::unrecorded(stamp)];

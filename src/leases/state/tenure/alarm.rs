@@ -1,4 +1,5 @@
 //! An unshared lease that has a [`LossAlarm`] instead of a watcher.
+#![cfg_attr(not(feature = "jobs"), allow(dead_code, reason = "the runner sets the alarms"))]
 
 use core::task::Waker;
 

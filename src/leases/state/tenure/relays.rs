@@ -32,6 +32,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Has the task probed in every later wait, as the lease is wanted without a request. Only the work calls this.
+    #[cfg(feature = "patterns")]
     pub(crate) fn probe_always(&self) {
         // With timers, all waits are probed or none.
         if self.has_distant_deadlines() {
@@ -40,6 +41,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Drops the waker that the last wait has left for its event. Only the work calls this.
+    #[cfg(feature = "patterns")]
     pub(crate) fn forget_task(&self) {
         if let Some(relay) = self.relay_in(self.state()) {
             relay.forget_task();

@@ -10,6 +10,7 @@
 //!
 //! `Reserved` and `Creating` can end too. The grant is that of any table. So is a hand-over, which ends a lease and
 //! reserves its key for the first waiter in one CAS. `docs/internals/sessions.md` explains the protocol.
+#![cfg_attr(not(feature = "sessions"), allow(dead_code, reason = "`Sessions` use the rest"))]
 
 use super::{Cause, FROZEN, STATE_MASK, State, TICK_BITS, TICK_MAX, Word, past};
 

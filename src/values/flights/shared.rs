@@ -9,10 +9,10 @@ use super::flight::{Deferred, Flight, SPARE_WAKES, Solo};
 use super::stripe::{Entry, FlightId, Stripe};
 use crate::key::Key;
 use crate::leases::{Holder, Leases, Listener, Phase};
-use crate::patterns::striped::Striped;
 use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::{wake_all, weak_waker};
+use crate::values::striped::Striped;
 
 /// An offer waits this long for the followers that it has woken, or for a sixteenth of the term if that is less.
 const OFFER_MAX: Duration = Duration::from_millis(100);

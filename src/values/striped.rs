@@ -1,4 +1,4 @@
-//! Lock striping for the patterns that keep state per key.
+//! Lock striping for the types that keep state per key.
 
 use core::hash::{BuildHasher, Hash};
 
@@ -12,7 +12,7 @@ const STRIPES: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 1 } els
 
 /// Mixes a hash into its upper half. Under some seeds, any few bits of a hash change only slowly from one integer to the next.
 #[inline(always)]
-pub(super) fn mix(hash: u64) -> u64 {
+pub(crate) fn mix(hash: u64) -> u64 {
     (hash ^ hash >> 32).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
