@@ -1,6 +1,6 @@
 # The library's Cargo features: each builds alone, and a program gets only those that it asks for.
 # shellcheck shell=bash disable=SC2154
-layers=(distributed jobs leases patterns pool sessions testing)
+layers=(distributed jobs leases patterns pool sessions testing values)
 integrations=metrics,serde,tokio,tracing
 
 # expect_layers PACKAGE EDGES LAYER...: fails unless these are the layers that the package gets.
@@ -22,11 +22,12 @@ step_layers() {
     export CARGO_TARGET_DIR=target/layers
     expect_layers leasehold normal "${layers[@]}"
     expect_layers leasehold-actors normal distributed leases
-    expect_layers leasehold-postgres normal distributed jobs leases patterns
+    expect_layers leasehold-postgres normal distributed jobs leases patterns values
 
-    for features in '' default "${layers[@]}" ${integrations//,/ } "$integrations" {jobs,leases,pool,sessions},"$integrations"; do
+    # `.ci/long` adds clippy, rustdoc and more combinations.
+    for features in '' "${layers[@]}" "$integrations"; do
         echo "features: $features"
-        cargo clippy --quiet --locked -p leasehold --no-default-features --features "$features" -- -D warnings
+        cargo rustc --quiet --locked --profile check -p leasehold --no-default-features --features "$features" -- -D warnings
     done
 
     # As on docs.rs, whose rustdoc derives the marks from the `cfg`s.
@@ -35,6 +36,7 @@ step_layers() {
     expect_mark struct.Leases distributed
     expect_mark lock/struct.KeyedLock leases
     expect_mark sessions/struct.Sessions sessions
+    expect_mark map/struct.LeasedMap values
     expect_mark pool/struct.Pool pool
     expect_mark claims/struct.Claims jobs
     expect_mark grantor/trait.Grantor distributed

@@ -1,6 +1,8 @@
 # Installs and invokes the tools that the steps need. A tool that cannot be installed fails its step.
 # shellcheck shell=bash disable=SC2154
 cache=${LEASEHOLD_TOOLS:-${XDG_CACHE_HOME:-$HOME/.cache}/leasehold}
+# shellcheck disable=SC2034
+published=(-p leasehold -p leasehold-actors -p leasehold-postgres)
 # For builds in which optimising `tests/support` would take longer than it saves.
 # shellcheck disable=SC2034
 unoptimised_support=(--config profile.dev.package.support.opt-level=0)

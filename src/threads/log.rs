@@ -12,7 +12,10 @@
 //!
 //! A program may end as soon as it learns of an outcome, and its last lines often explain why. So the exit waits for the
 //! queue and for each [`ExitDelay`]. An abort waits for nothing, so a caller [drains](drain) the queue before a callback.
-#![cfg_attr(not(feature = "leases"), allow(dead_code, reason = "`Leases` use the rest"))]
+#![cfg_attr(
+    not(feature = "jobs"),
+    allow(dead_code, reason = "`Leases` and the runner use the rest")
+)]
 
 use core::cell::{Cell, RefCell};
 use core::mem;

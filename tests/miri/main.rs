@@ -4,7 +4,7 @@
 //! MIRIFLAGS="-Zmiri-ignore-leaks -Zmiri-permissive-provenance" cargo +nightly miri test -p leasehold --test miri
 //! ```
 //!
-//! `.ci/run miri_native` runs them without Miri, and fails if they miss such a module.
+//! `.ci/long miri_native` runs them without Miri, and fails if they miss such a module.
 //!
 //! Miri is thousands of times slower than a processor. So a test makes a few dozen calls, and starts no process. The
 //! fixed scripts let a lease expire only by a manual clock. The calls in `random` have short terms on the real one.

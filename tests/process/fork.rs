@@ -244,7 +244,7 @@ fn new_tables_of_a_parent_and_its_children_list_their_keys_in_different_orders()
 }
 
 /// A remote lease stays with the process that acquired it.
-#[cfg(not(any(leasehold_core_tests, leasehold_tiny)))]
+#[cfg(not(leasehold_tiny))]
 mod remote {
     use std::sync::atomic::AtomicUsize;
 

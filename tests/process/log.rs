@@ -75,7 +75,7 @@ fn a_key_cannot_forge_a_line_or_control_the_terminal() {
 }
 
 #[test]
-#[cfg(not(any(leasehold_core_tests, leasehold_tiny)))]
+#[cfg(not(leasehold_tiny))]
 fn burials_and_discarded_dead_letters_are_printed() {
     use leasehold::claims::Claims;
 
@@ -101,7 +101,7 @@ fn burials_and_discarded_dead_letters_are_printed() {
 }
 
 #[test]
-#[cfg(not(any(leasehold_core_tests, leasehold_tiny)))]
+#[cfg(not(leasehold_tiny))]
 fn a_periodic_run_that_is_given_up_is_printed() {
     use leasehold::claims::{Claims, PushOptions};
 

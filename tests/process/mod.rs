@@ -18,15 +18,15 @@ mod pauses;
 mod pinned;
 mod pool;
 mod processors;
-#[cfg(not(any(leasehold_core_tests, leasehold_tiny)))]
+#[cfg(not(leasehold_tiny))]
 mod registry;
 mod rosters;
 mod sessions;
 mod shared_sweeper;
 mod shrinking;
-#[cfg(not(any(leasehold_core_tests, leasehold_tiny)))]
+#[cfg(not(leasehold_tiny))]
 mod stacks;
 mod stopped_tasks;
 mod threads;
-#[cfg(not(any(leasehold_core_tests, leasehold_tiny)))]
+#[cfg(not(leasehold_tiny))]
 mod tokens;

@@ -1,7 +1,7 @@
 //! Examples on pages compile as GitHub shows them, so they have none of rustdoc's hidden lines. Excerpts match their source.
 
 use crate::assert_none;
-use crate::sources::{Source, documents, pages_in};
+use crate::sources::{Source, all, documents, pages_in};
 
 /// Returns whether rustdoc takes a block with this info string for Rust.
 fn is_rust(info: &str) -> bool {
@@ -61,4 +61,36 @@ fn the_readme_of_actors_quotes_the_wallets() {
     let wallet = include_str!("../../grantors/postgres/examples/wallets/wallet.rs");
     assert_none(misquoted(section, &[node, wallet].concat()));
     assert!(!misquoted(section, node).is_empty());
+}
+
+/// The library does not depend on the frameworks, so its doctests cannot compile these examples.
+#[test]
+fn the_page_on_frameworks_quotes_the_recipes() {
+    // The page omits the methods through which a recipe's checks configure an actor.
+    let is_hook = |item: &str| item.starts_with("    // Only for the checks.\n");
+    let mut quoted = Vec::new();
+    for section in include_str!("../../docs/frameworks.md").split("\n## ") {
+        let heading = section.lines().next().unwrap();
+        for rest in section.split("```rust,ignore").skip(1) {
+            let (code, _) = rest.split_once("```").unwrap();
+            let demo = Source::read(&format!("examples/demos/frameworks/{heading}.rs"));
+            let items = demo.text.split_inclusive("\n\n").filter(|item| !is_hook(item));
+            assert!(String::from_iter(items).contains(code), "{} lacks:{code}", demo.path);
+            quoted.push(heading);
+        }
+    }
+    assert_eq!(quoted, ["actix", "ractor", "kameo", "rayon"]);
+}
+
+#[test]
+fn the_pages_on_the_web_service_quote_its_demo() {
+    let sources = all(&["examples/demos/service"]);
+    let readme = include_str!("../../examples/demos/service/README.md");
+    let pages = [include_str!("../../docs/service.md"), readme];
+    let blocks = Vec::from_iter(pages.iter().flat_map(|page| page.split("```rust").skip(1)));
+    assert!(blocks.len() > 6, "each section has code");
+    for rest in blocks {
+        let (code, _) = rest.trim_start_matches(",ignore").split_once("```").unwrap();
+        assert!(sources.iter().any(|source| source.text.contains(code)), "the demo lacks:{code}");
+    }
 }

@@ -61,51 +61,9 @@ fn the_recipe_for_rayon_works() {
     check_recipe(env!("CARGO_BIN_EXE_rayon"));
 }
 
-/// Returns a program without the methods through which its checks configure an actor.
-fn without_hooks(demo: &str) -> String {
-    let is_hook = |item: &str| item.starts_with("    // Only for the checks.\n");
-    demo.split_inclusive("\n\n").filter(|item| !is_hook(item)).collect()
-}
-
-/// The library does not depend on the frameworks, so its doctests cannot compile these examples.
-#[test]
-fn the_manual_quotes_the_recipes_exactly() {
-    let mut quoted = Vec::new();
-    for section in include_str!("../../../docs/frameworks.md").split("\n## ") {
-        let heading = section.lines().next().unwrap();
-        for rest in section.split("```rust,ignore").skip(1) {
-            let (code, _) = rest.split_once("```").unwrap();
-            let path = format!("{}/frameworks/{heading}.rs", env!("CARGO_MANIFEST_DIR"));
-            let demo = std::fs::read_to_string(&path).unwrap();
-            assert!(without_hooks(&demo).contains(code), "{path} does not contain:{code}");
-            quoted.push(heading);
-        }
-    }
-    assert_eq!(quoted, ["actix", "ractor", "kameo", "rayon"]);
-}
-
 #[test]
 fn the_web_service_passes_its_checks() {
     check_recipe(env!("CARGO_BIN_EXE_service"));
-}
-
-#[test]
-fn the_manual_quotes_the_web_service_exactly() {
-    let sources = [
-        include_str!("../service/limits.rs"),
-        include_str!("../service/logins.rs"),
-        include_str!("../service/main.rs"),
-        include_str!("../service/payments.rs"),
-        include_str!("../service/receipts.rs"),
-        include_str!("../service/server.rs"),
-    ];
-    let pages = [include_str!("../../../docs/service.md"), include_str!("../service/README.md")];
-    let blocks = Vec::from_iter(pages.iter().flat_map(|page| page.split("```rust").skip(1)));
-    assert!(blocks.len() > 6, "each section has code");
-    for rest in blocks {
-        let (code, _) = rest.trim_start_matches(",ignore").split_once("```").unwrap();
-        assert!(sources.iter().any(|source| source.contains(code)), "the demo lacks:{code}");
-    }
 }
 
 /// Returns the status and body of the response. HTTP/1.0 keeps it from being chunked.

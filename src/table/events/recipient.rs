@@ -1,4 +1,5 @@
 //! Who gets a report from the thread that ends a lease.
+#![cfg_attr(not(feature = "leases"), allow(dead_code, reason = "only `Leases` have an observer"))]
 
 #[cfg(feature = "tracing")]
 use core::task::Waker;
