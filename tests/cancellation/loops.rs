@@ -9,6 +9,7 @@ use super::check_rows;
 use super::rows::Row;
 use super::scene::{Backend, Scene, Site, Task, WAITERS, run_for};
 use crate::support::TERM;
+use crate::support::schedules::sized;
 
 /// A loop gives up after so many turns. Each event of the other parties costs it one.
 const MAX_TURNS: usize = 12;
@@ -109,7 +110,7 @@ fn spins(row: &Row, backend: Backend, case: &Case, seed: u64, stream: usize) -> 
 }
 
 fn spins_beside_any_stream(row: &Row, backend: Backend, case: &Case) -> bool {
-    let seeds = if backend == Backend::Delayed { 4 } else { 1 };
+    let seeds = if backend == Backend::Delayed { sized(1, 4) } else { 1 };
     (0..seeds).any(|seed| {
         (0..).map_while(|stream| spins(row, backend, case, seed, stream)).any(|spins| spins)
     })

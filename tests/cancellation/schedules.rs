@@ -6,7 +6,7 @@ use super::check_rows;
 use super::rows::Row;
 use super::scene::{Backend, LATENCY, Site, Task, WAITERS, run_for};
 use crate::support::TERM;
-use crate::support::table::full;
+use crate::support::table::{full, sized};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Step {
@@ -47,7 +47,7 @@ impl Step {
 
 /// Returns the number of steps before the waiters run to completion.
 fn max_len() -> usize {
-    if full() { 6 } else { 4 }
+    if full() { 6 } else { sized(3, 4) }
 }
 
 /// Returns the schedules up to a length, shortest first.

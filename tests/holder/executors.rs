@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::support::schedules::sized;
 use leasehold::claims::Claims;
 use leasehold::grantor::Timing;
 use leasehold::runner::{Job, Task};
@@ -155,8 +156,8 @@ type PassedOn = Box<dyn Fn() -> usize>;
 impl Idle {
     fn count(self) -> usize {
         match self {
-            Self::Jobs | Self::Actors => 2_000,
-            Self::RemoteActors => 300,
+            Self::Jobs | Self::Actors => sized(200, 2_000),
+            Self::RemoteActors => sized(30, 300),
         }
     }
 

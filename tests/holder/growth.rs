@@ -10,7 +10,7 @@ use leasehold::{AcquireError, Cause, KeyedLock, KeyedRwLock, Lease, Leases};
 use support::erased::{AnyTable, on_clock};
 use support::growth::{FIRST_FILLER, GROWS_FULLY, GROWS_ONCE, crowd, divert, grow, growths};
 use support::keys::planned_panic;
-use support::schedules::repeats;
+use support::schedules::{repeats, sized};
 use support::threads::spawn_in;
 use support::{LIMIT, RECLAIMED, TERM, TICK, Task, World};
 
@@ -69,7 +69,8 @@ fn queues_stay_in_order_and_tokens_rise_across_all_growths() {
     let mut filler_keys = FIRST_FILLER..FIRST_FILLER + 2 * GROWS_FULLY;
     let mut keys = Vec::<(Lease<u64>, Vec<Task<_>>)>::new();
     let mut passing_token = None;
-    for level in 0..=4 {
+    let last_level = sized(2, 4);
+    for level in 0..=last_level {
         while growths(&world.leases) < level {
             if cfg!(leasehold_tiny) {
                 // Their counts would keep all keys out of its few lines.
@@ -91,7 +92,7 @@ fn queues_stay_in_order_and_tokens_rise_across_all_growths() {
         passing_token = token;
     }
     assert!(fillers.iter().step_by(97).all(|lease| !world.is_free(*lease.key())));
-    assert_eq!(world.leases.stats().waiting, 5 + 4 + 3 + 2 + 1);
+    assert_eq!(world.leases.stats().waiting as usize, (1..=last_level + 1).sum::<usize>());
 
     for (mut lease, mut waiters) in keys {
         let key = *lease.key();

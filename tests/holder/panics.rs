@@ -8,7 +8,7 @@ use fastrand::Rng;
 use leasehold::{Cause, Lease, Leases};
 use support::erased::on_clock;
 use support::panics::for_each_panic;
-use support::schedules::{Draw, for_seeds, rounds};
+use support::schedules::{Draw, for_seeds, rounds, sized};
 use support::tiers::{Log, PrintOnFailure, Subject};
 use support::{DISTANT_TIERS, RECLAIMED, TERM, TICK, TIERS, Tier};
 
@@ -130,6 +130,7 @@ fn search_operations(kind: Kind, one_in: u64) {
         (&[Churn(1), Advance(AGE)], &[]),
         (&[], &[Advance(AGE)]),
     ];
+    let one_in = one_in * sized(4, 1);
     let random = &mut Rng::with_seed(kind as u64);
     for state in states(kind) {
         for operation in operations(kind) {

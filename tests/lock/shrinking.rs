@@ -7,6 +7,7 @@ use leasehold::{KeyedLock, KeyedRwLock, LockedMap};
 
 use crate::support::Task;
 use crate::support::growth::GROWS_ONCE;
+use crate::support::schedules::sized;
 
 const BURST: u64 = 5 * GROWS_ONCE;
 
@@ -101,7 +102,7 @@ fn a_locked_map_loses_no_update_beside_bursts_and_two_shrinkers() {
     let map = LockedMap::<u64, u64>::new();
     let bursts = || {
         let keys = COUNTERS..COUNTERS + 2 * GROWS_ONCE;
-        for _ in 0..3 {
+        for _ in 0..sized(1, 3) {
             let mut guards = Vec::from_iter(keys.clone().map(|key| map.lock(key).wait()));
             guards.iter_mut().for_each(|guard| assert_eq!(guard.replace(1), None));
             drop(guards);

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use self::scene::{Program, Setup, run};
 use crate::stalled::queues::{self, Queue};
+use crate::support::schedules::sized;
 
 /// The name of one of our types, that type, and its counterpart in tokio.
 type Row = (&'static str, fn() -> Queue, fn() -> Queue);
@@ -66,7 +67,7 @@ programs! {
     a_select_loop_that_asks_in_each_turn: programs::select_with_new_requests, [0, 100], ALL;
     joined_requests: programs::join, [0, 100], ALL;
     aborted_tasks: programs::aborted_tasks, [0, 10], ALL;
-    a_hot_key: programs::hot_key::<200>, [0, 10, 100, 1_000], HOT_KEY;
+    a_hot_key: |scene| programs::hot_key(scene, sized(40, 200)), [0, 10, 100, 1_000], HOT_KEY;
 }
 
 /// Runs a program on each type and its counterpart, and reports all that serve too few.
@@ -96,9 +97,10 @@ fn a_slow_consumer_loses_none_of_200_requests() {
 }
 
 #[test]
+#[ignore = "slow: it needs its full size"]
 fn a_hot_key_is_granted_in_about_every_other_pass_for_two_minutes() {
     let setup = Setup { lag: Duration::from_millis(100), busy_tasks: 10, timeout: Some(TIMEOUT) };
-    let program: Program = |scene| Box::pin(programs::hot_key::<12_000>(scene));
+    let program: Program = |scene| Box::pin(programs::hot_key(scene, 12_000));
     let served = run(program, queues::index(), setup);
     assert!(served >= 540, "{served} in 1,200 passes");
 }

@@ -120,11 +120,11 @@ pub(super) async fn aborted_tasks(scene: Rc<Scene>) -> u32 {
 
 /// Ten tasks arrive in each pass of the run queue, but at most 100 a second. Each holds the key across one await. Only the
 /// grants until the last arrival count.
-pub(super) async fn hot_key<const TASKS: u32>(scene: Rc<Scene>) -> u32 {
+pub(super) async fn hot_key(scene: Rc<Scene>, tasks: u32) -> u32 {
     let start = Instant::now();
     let step = (scene.setup.lag / 10).max(ms(10));
     let served = Rc::new(Cell::new(0));
-    for number in 0..TASKS {
+    for number in 0..tasks {
         let own = scene.clone();
         let served = served.clone();
         scene.spawn(async move {
@@ -135,6 +135,6 @@ pub(super) async fn hot_key<const TASKS: u32>(scene: Rc<Scene>) -> u32 {
             }
         });
     }
-    sleep_until(start + TASKS * step).await;
+    sleep_until(start + tasks * step).await;
     served.get()
 }

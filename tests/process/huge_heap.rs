@@ -116,16 +116,19 @@ fn a_table_is_not_filled(capacity: usize) {
 }
 
 #[test]
+#[ignore = "slow: it fills many huge pages"]
 fn the_kernel_adds_little_to_a_table() {
     with_huge_heap(LargeBlocks::Mapped, || a_table_is_not_filled(0));
 }
 
 #[test]
+#[ignore = "slow: it fills many huge pages"]
 fn the_kernel_adds_little_to_a_table_with_a_large_first_chunk() {
     with_huge_heap(LargeBlocks::InHeap, || a_table_is_not_filled(100_000));
 }
 
 #[test]
+#[ignore = "slow: it fills many huge pages"]
 fn the_kernel_adds_little_to_sessions() {
     with_huge_heap(LargeBlocks::Mapped, || {
         let start = collapsed_bytes();
@@ -194,11 +197,13 @@ fn data_beside_a_table_gets_huge_pages(block_bytes: usize) {
 }
 
 #[test]
+#[ignore = "slow: it fills many huge pages"]
 fn a_table_leaves_huge_pages_to_the_heap_that_grows_beside_it() {
     with_huge_heap(LargeBlocks::InHeap, || data_beside_a_table_gets_huge_pages(64 << 10));
 }
 
 #[test]
+#[ignore = "slow: it fills many huge pages"]
 fn a_table_leaves_huge_pages_to_the_blocks_that_are_mapped_beside_it() {
     with_huge_heap(LargeBlocks::Mapped, || data_beside_a_table_gets_huge_pages(1 << 20));
 }

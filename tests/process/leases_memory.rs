@@ -72,12 +72,14 @@ fn a_holders_burst_goes_back_to_the_os() {
 }
 
 #[test]
+#[ignore = "slow: the OS sees only a large burst"]
 fn a_burst_of_holders_goes_back_to_the_os() {
     own_process!();
     gauge_follows_the_resident_memory(|world, _, key| world.acquire("bob", key));
 }
 
 #[test]
+#[ignore = "slow: the OS sees only a large burst"]
 fn the_gauge_of_a_lock_follows_the_memory_of_its_survivors() {
     own_process!();
     if is_emulated() {
@@ -166,6 +168,7 @@ fn neither_a_second_call_nor_the_drop_touches_what_was_given_back() {
 
 /// Now and then a request rechecks the marks of a survivor's line, which stand for 84 upper lines on as many OS pages.
 #[test]
+#[ignore = "slow: the OS sees only a large burst"]
 fn no_later_request_reads_all_purged_pages_above_its_line() {
     own_process!();
     let world = World::new();
@@ -207,6 +210,7 @@ fn reject_advice(advice: libc::c_int) {
 }
 
 #[test]
+#[ignore = "slow: the OS sees only a large burst"]
 fn memory_that_the_os_has_kept_is_counted_and_goes_with_the_next_call() {
     own_process!();
     if is_emulated() {

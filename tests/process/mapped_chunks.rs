@@ -70,6 +70,7 @@ fn lock_future_memory(bytes: usize) -> bool {
 }
 
 #[test]
+#[ignore = "slow: it fills many huge pages"]
 fn the_chunks_of_a_table_merge_into_few_mappings() {
     own_process!();
     if is_emulated() {
@@ -91,6 +92,7 @@ fn measured_table() -> (Table, usize, usize) {
 }
 
 #[test]
+#[ignore = "slow: it fills many huge pages"]
 fn locked_memory_costs_a_table_neither_huge_pages_nor_mappings() {
     own_process!();
     if is_emulated() {
@@ -137,6 +139,7 @@ fn assert_unmapped(make: fn() -> Table) {
 }
 
 #[test]
+#[ignore = "slow: it fills many huge pages"]
 fn a_dropped_table_unmaps_its_chunks() {
     own_process!();
     if is_emulated() {

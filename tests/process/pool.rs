@@ -19,6 +19,7 @@ fn status(field: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "slow: the OS sees only a large burst"]
 fn threads_start_when_needed_and_a_burst_leaves_nothing_behind() {
     own_process!();
     let (world, threads) = (World::new(), status("Threads"));

@@ -10,6 +10,7 @@ use super::leases_memory::{is_emulated, resident_bytes};
 use crate::support::process::{is_child, this_test};
 
 #[test]
+#[ignore = "slow: the OS sees only a large burst"]
 fn a_shrink_gives_back_most_of_a_burst() {
     if is_emulated() {
         return;

@@ -46,6 +46,7 @@ fn by_hand<V: Send + 'static>(max_capacity: usize) -> (Sessions<u64, V>, ManualC
 const TTL: Duration = Duration::from_secs(10);
 
 #[test]
+#[ignore = "slow: the OS sees only a large burst"]
 fn clients_that_come_back_without_keeping_a_session_use_no_memory() {
     own_process!();
     for max_capacity in [0, 1] {
@@ -138,6 +139,7 @@ fn a_shrink_gives_a_burst_back_and_the_drop_does_not_touch_it_again() {
 
 /// The kernel would refill purged memory to make huge pages. But the advice against that can add two mappings.
 #[test]
+#[ignore = "slow: it fills many huge pages"]
 fn a_shrink_forbids_huge_pages_in_all_but_small_chunks_of_cells() {
     own_process!();
     let Some(before) = bytes_with_flag("nh") else { return };

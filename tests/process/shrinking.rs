@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use super::fork::succeeds_in_child;
 use crate::support::growth::{GROWS_ONCE, active_level, crowd};
 use crate::support::mappings::bytes_with_flag;
+use crate::support::schedules::sized;
 use crate::support::table::*;
 use crate::support::threads::spawn_in;
 use crate::support::{RECLAIMED, TERM, World, own_process};
@@ -101,6 +102,7 @@ fn a_shrink_that_must_keep_a_chunk_leaves_its_unused_pages_untouched() {
 
 /// The kernel would otherwise fill the purged ranges again within minutes.
 #[test]
+#[ignore = "slow: it fills many huge pages"]
 fn huge_pages_are_forbidden_in_purged_chunks_until_these_are_used_again() {
     own_process!();
     let table = build(&ManualClock::new(), |setup| setup.shards(8));
@@ -161,7 +163,7 @@ fn a_child_that_loses_a_shrinker_still_sweeps_and_shrinks() {
     const KEYS: u64 = 20_000;
     const KEPT: u64 = 10;
     let mut forked_rounds = 0;
-    while forked_rounds < rounds(3, 30) {
+    while forked_rounds < rounds(sized(1, 3), 30) {
         let clock = ManualClock::new();
         let table = build(&clock, |setup| setup.shards(1).sweep_by_hand());
         burst(&table, KEYS, KEPT);
@@ -198,7 +200,7 @@ fn a_child_that_loses_the_shrinker_of_leases_still_shrinks_grows_and_expires() {
         (world, hung)
     };
     let mut forked_rounds = 0;
-    while forked_rounds < rounds(3, 30) {
+    while forked_rounds < rounds(sized(1, 3), 30) {
         let (world, hung) = after_burst();
         let peak = world.leases.memory_bytes();
         let in_child = || {
@@ -229,7 +231,7 @@ fn a_child_that_loses_the_shrinker_of_sessions_still_shrinks_and_expires() {
         sessions
     };
     let mut forked_rounds = 0;
-    while forked_rounds < rounds(3, 30) {
+    while forked_rounds < rounds(sized(1, 3), 30) {
         let clock = ManualClock::new();
         let sessions = after_burst(clock.clone());
         let peak = sessions.memory_bytes();

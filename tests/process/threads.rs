@@ -89,7 +89,7 @@ fn threads_that_come_and_go_leave_nothing_behind() {
     let before = resident_kib();
     let threads = repeats(100_000) as u64;
     come_and_go(threads);
-    // A cache line per thread would exceed this, even in a short run.
+    // At full size, a cache line per thread would exceed this.
     assert!(resident_kib() < before + 1024, "{before} KiB, then {}", resident_kib());
     instances.assert_used(1_000 + threads);
 }

@@ -230,6 +230,7 @@ fn assert_follows(database: &Path, first: Token, last: Token) {
 }
 
 #[test]
+#[ignore = "slow: it needs its full size"]
 fn the_tokens_of_a_table_rise_after_a_million_new_keys_and_a_pause() {
     restarting(8, |database, run| {
         let table = LeaseTable::new();

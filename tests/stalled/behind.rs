@@ -6,6 +6,7 @@ use std::task::{Wake, Waker};
 use std::time::Duration;
 
 use super::queues::{self, ASK, Ask, Held, Queue, Request, STEP, TERM};
+use crate::support::schedules::sized;
 
 /// The numbers of the tasks that were woken since the executor last checked.
 type Inbox = Arc<Mutex<Vec<usize>>>;
@@ -130,7 +131,8 @@ fn assert_granted_in_overload(queue: &Queue, mut beside: impl FnMut()) {
     let step = Duration::from_millis(1);
     let mut executor = Executor::new(queue, 10);
     let mut grants_before = 0;
-    for steps in 0..1_200 {
+    let rounds = sized(1, 10);
+    for steps in 0..200 + 100 * rounds {
         if steps == 200 {
             grants_before = executor.grants;
         }
@@ -141,7 +143,7 @@ fn assert_granted_in_overload(queue: &Queue, mut beside: impl FnMut()) {
         beside();
     }
     // That is one for each time that the executor catches up.
-    assert!(executor.grants - grants_before >= 90, "{}", executor.grants - grants_before);
+    assert!(executor.grants - grants_before >= 9 * rounds, "{}", executor.grants - grants_before);
 }
 
 #[test]

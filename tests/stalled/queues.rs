@@ -16,6 +16,7 @@ use leasehold::testing::cluster::Cluster;
 use leasehold::testing::store::Store;
 use leasehold::{Holder, Key, KeyedLock, KeyedRwLock, Leases, Sessions};
 
+use crate::support::schedules::sized;
 use crate::support::{Task, World};
 
 /// The longest term of the tests. A session's turn is never longer.
@@ -57,7 +58,13 @@ impl Queue {
         step: impl Fn(Duration) + 'static,
         ask: impl Fn(Ask) -> Request + 'static,
     ) -> Self {
-        Self { slots: 1, crowd: 10_000, has_gate: false, ask: Box::new(ask), step: Box::new(step) }
+        Self {
+            slots: 1,
+            crowd: sized(900, 10_000),
+            has_gate: false,
+            ask: Box::new(ask),
+            step: Box::new(step),
+        }
     }
 
     /// Returns a request that was not polled yet.

@@ -9,7 +9,7 @@ use fastrand::Rng;
 
 use super::BOUND;
 use super::queues::{self, ASK, Ask, Held, Queue, Request, STEP, TERM};
-use crate::support::schedules::for_seeds;
+use crate::support::schedules::{for_seeds, sized};
 
 /// The process of the executor that blocks.
 const FLAKY: usize = 0;
@@ -109,7 +109,7 @@ fn an_executor_that_blocks_costs_the_others_a_bounded_time_and_not_their_order()
             let random = Rng::with_seed(seed);
             let mut simulation =
                 Simulation { queue, waiters: Vec::new(), held: Vec::new(), blocked_for: 0, random };
-            for _ in 0..1_500 {
+            for _ in 0..sized(500, 1_500) {
                 if simulation.waiters.len() < 40 && simulation.random.bool() {
                     simulation.spawn();
                 }

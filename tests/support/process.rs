@@ -33,7 +33,7 @@ pub fn this_test() -> Command {
     let mut words = runner.split_whitespace().map(OsStr::new).chain([program.as_os_str()]);
     let mut command = Command::new(words.next().unwrap());
     command.args(words);
-    command.args(["--exact", name, "--nocapture"]).env(CHILD, "1");
+    command.args(["--exact", name, "--include-ignored", "--nocapture"]).env(CHILD, "1");
     command
 }
 

@@ -27,10 +27,14 @@ pub fn rounds<T: FromStr<Err: Debug> + Ord>(quick: T, long: T) -> T {
     }
 }
 
-/// Returns how often to repeat a race or a random schedule: a fifth of `count` in a plain `cargo test`, and `count` in a
-/// long run or with `LEASEHOLD_ALL_SEEDS`, which the gate sets.
+/// Returns `small` in a plain `cargo test`, and `large` in a long run or with `LEASEHOLD_ALL_SEEDS`, which the gate sets.
+pub fn sized<T>(small: T, large: T) -> T {
+    if full() || env::var_os("LEASEHOLD_ALL_SEEDS").is_some() { large } else { small }
+}
+
+/// Returns how often to repeat a race or a random schedule: `count`, [`sized`] down to a twentieth.
 pub fn repeats(count: u64) -> u64 {
-    if full() || env::var_os("LEASEHOLD_ALL_SEEDS").is_some() { count } else { count.div_ceil(5) }
+    sized(count.div_ceil(20), count)
 }
 
 /// Runs a short schedule with 1,000 seeds, or 100,000 in a long run.

@@ -12,7 +12,7 @@ pub use fastrand::Rng;
 
 pub use super::erased::{AnyHash, AnyTable, on_clock};
 pub use super::owned::{OwnedLease, Owning, OwningResource};
-pub use super::schedules::{Draw, for_seeds, full, repeats, rounds};
+pub use super::schedules::{Draw, for_seeds, full, repeats, rounds, sized};
 
 pub type Table<K = u64> = LeaseTable<K, DefaultHashBuilder, ManualClock>;
 pub type Setup<K> = Builder<K, DefaultHashBuilder, ManualClock>;

@@ -48,6 +48,7 @@ async fn thousands_of_rooms_start_once_although_they_queue_for_many_terms() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: it needs its full size"]
 async fn the_pool_timeout_keeps_an_overloaded_database_useful() {
     let rooms = rooms(TIMEOUTS);
     let mut calls = JoinSet::new();

@@ -14,6 +14,7 @@ use super::{Boxed, Job, Service, Work, fail, hang};
 use crate::patterns::claims::Queue;
 use crate::support::hazards::eventually;
 use crate::support::keys::planned_panic;
+use crate::support::schedules::sized;
 use crate::support::{LIMIT, TERM, TICK};
 
 /// The shortest delay of the default backoff.
@@ -31,12 +32,12 @@ fn retry_in(delay: Duration) -> Work {
 
 #[test]
 fn a_batch_that_obeys_a_rate_limit_finishes_every_job() {
-    const JOBS: u64 = 1_000;
     const PER_SECOND: u64 = 10;
     const SECOND: Duration = Duration::from_secs(1);
+    let jobs = sized(200, 1_000);
     let quota = Arc::new(AtomicU64::new(0));
     let server = quota.clone();
-    let mut batch = Service::start(Queue::with(JOBS), Runner::until_empty, move |_| {
+    let mut batch = Service::start(Queue::with(jobs), Runner::until_empty, move |_| {
         match server.try_update(SeqCst, SeqCst, |left| left.checked_sub(1)) {
             Ok(_) => Box::pin(ready(Ok(()))),
             Err(_) => retry_in(SECOND),
@@ -44,7 +45,7 @@ fn a_batch_that_obeys_a_rate_limit_finishes_every_job() {
     });
     // At first the server accepts nothing.
     (0..6).for_each(|_| assert_eq!(batch.after(SECOND)[2], 0));
-    for seconds in 1..=JOBS / PER_SECOND {
+    for seconds in 1..=jobs / PER_SECOND {
         quota.store(PER_SECOND, SeqCst);
         let [finished, _, buried] = batch.after(SECOND);
         assert_eq!((finished, buried), (seconds * PER_SECOND, 0));

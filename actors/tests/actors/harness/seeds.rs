@@ -12,10 +12,10 @@ fn number(name: &str) -> Option<u64> {
     env::var(name).ok().map(|text| text.parse().expect(name))
 }
 
-/// Returns a fifth of `count` in a plain `cargo test`, and `count` in a long run or with `LEASEHOLD_ALL_SEEDS`.
+/// Returns a twentieth of `count` in a plain `cargo test`, and `count` in a long run or with `LEASEHOLD_ALL_SEEDS`.
 pub(crate) fn repeats(count: u64) -> u64 {
     let is_all = is_full() || env::var_os("LEASEHOLD_ALL_SEEDS").is_some();
-    if is_all { count } else { count.div_ceil(5) }
+    if is_all { count } else { count.div_ceil(20) }
 }
 
 /// Runs a schedule with [`repeats`] seeds from `LEASEHOLD_FIRST_SEED` on, and with 100 times as many in a long run.

@@ -98,6 +98,7 @@ fn case_of(event: &Event) -> Option<String> {
 }
 
 #[test]
+#[ignore = "slow: it needs hundreds of seeds"]
 fn the_workload_reaches_every_outcome() {
     let cases = "Replied Accepted Dropped Recalled:true Recalled:false Stopped:true Stopped:false StopFailed \
         Failed StartFailed NotBegun MailboxFull TooManyActors NotRunning Elsewhere NotLocal Closed \

@@ -531,7 +531,7 @@ fn a_periodic_job_that_hangs_gives_its_run_up() {
     push(&jobs, PushOptions::new(), [1]);
     let (ran, runs) = std::sync::mpsc::channel();
     let runner = jobs.runner("ann", SHORT * 30).backoff(LONG..=LONG).on_failure(|_| ());
-    let _running = runner.spawn_threads(move |job: Job<u32>| {
+    let running = runner.spawn_threads(move |job: Job<u32>| {
         job.repeat_in(NOW);
         ran.send((job.attempt(), job.last_error().is_some()))?;
         while job.check().is_ok() {
@@ -540,6 +540,7 @@ fn a_periodic_job_that_hangs_gives_its_run_up() {
         Ok::<(), std::sync::mpsc::SendError<_>>(())
     });
     assert_eq!([(); 2].map(|()| runs.recv_timeout(DEADLINE).unwrap()), [(1, false), (1, true)]);
+    running.unwrap().shutdown(NOW).wait().unwrap();
 }
 
 #[test]
@@ -592,7 +593,7 @@ fn a_periodic_job_repeats_while_only_its_runner_is_left() {
     let jobs = open_default();
     push(&jobs, PushOptions::new(), [1]);
     let (ran, runs) = std::sync::mpsc::channel();
-    let _running = jobs.runner("ann", LONG).spawn_threads(move |job: Job<u32>| {
+    let running = jobs.runner("ann", LONG).spawn_threads(move |job: Job<u32>| {
         job.repeat_in(SHORT);
         ran.send(())
     });
@@ -600,6 +601,7 @@ fn a_periodic_job_repeats_while_only_its_runner_is_left() {
     for _ in 0..5 {
         runs.recv_timeout(DEADLINE).unwrap();
     }
+    running.unwrap().shutdown(NOW).wait().unwrap();
 }
 
 #[tokio::test]
