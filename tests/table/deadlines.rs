@@ -307,7 +307,7 @@ fn inv_23_an_expired_resource_is_granted_at_once() {
         clock.advance_ticks(1);
     }
     let stats = table.stats();
-    assert_eq!((stats.grants, stats.expirations, stats.refusals), (3000, 2997, 0));
+    assert_eq!((stats.grants, stats.expirations, stats.refusals), (3000, 3000, 0));
 }
 
 #[test]

@@ -148,7 +148,7 @@ fn a_free_resource_cannot_be_revoked() {
     let lease = table.try_acquire(&1, holder(1), TERM).unwrap();
     clock.advance(TERM);
     assert_eq!(table.revoke(&1, Revoke::After(TERM)), Err(NotHeld), "over");
-    assert_eq!(lease.release(), Ok(()), "nothing has changed");
+    assert_eq!(lease.release(), Err(Lost::Expired), "as after a check");
     assert_eq!(table.stats().revocations, 0);
 }
 

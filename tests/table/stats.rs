@@ -47,7 +47,7 @@ fn stats_leave_expired_leases_to_a_caller_that_sweeps() {
         let clock = ManualClock::new();
         let table = build(&clock, |it| if is_declared { it.sweep_by_hand() } else { it });
         if !is_declared {
-            table.sweep(usize::MAX).unwrap();
+            assert_eq!(table.sweep(usize::MAX).unwrap().expired, 0);
         }
         let _leases = expire_all_but_one(&table, &clock);
         assert_eq!(held_and_expired(&table), (LEASES + 1, 0));

@@ -239,7 +239,8 @@ impl Model {
 
     /// Revokes the lease, with a grace or at once.
     pub(crate) fn revoke(&mut self, key: usize, grace: Option<u64>) -> bool {
-        if self.valid(key).is_none() {
+        // Like a check, it makes an expiry final.
+        if !self.resources[key].lease.is_some_and(|lease| self.check(key, lease.grant)) {
             return false;
         }
         match grace {

@@ -1,15 +1,16 @@
 //! Inspection and revocation of leases, and walks through the table.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use leasehold::metrics::Stats;
 use leasehold::table::{EndCause, LeaseInfo, NotHeld, Revoke};
 
-use super::Model;
 use super::hold::Seen;
 use super::life::{Ended, Life};
 use super::tally::Standing;
 use super::time::Deadline;
+use super::{Id, Model};
 
 /// The results of a walk through the table.
 #[derive(Debug)]
@@ -28,7 +29,7 @@ impl Model {
         how: Revoke,
         result: Result<LeaseInfo, NotHeld>,
     ) {
-        let Ok(info) = result else { return self.not_live(key) };
+        let Ok(info) = result else { return self.not_revoked(key) };
         match how {
             Revoke::Now => {
                 // The table returns the lease as it was before.
@@ -100,6 +101,15 @@ impl Model {
         let newest = life.newest.map(|(token, holder)| (token, Some(holder)));
         assert_eq!(newest, Some((info.token, info.holder)), "who holds {key}");
         self.check_valid(key, lease, seen);
+    }
+
+    /// A revocation found no live lease. Like a check, it makes an expiry final.
+    fn not_revoked(&mut self, key: u8) {
+        self.not_live(key);
+        let life = self.known.get(&key).and_then(|known| known.present());
+        if let Some((token, holder)) = life.and_then(|life| life.newest) {
+            self.remaining(Id { key, token, holder }, Duration::ZERO);
+        }
     }
 
     /// The table showed that a key has no live lease.
