@@ -129,10 +129,11 @@ fn inv_42_the_heap_is_no_larger_after_ten_times_the_requests() {
     assert!(leaks.is_empty(), "{leaks:?}");
 }
 
+/// A map within a fifth of the size at which it doubles may double early, as the loads of its stripes fluctuate.
 #[test]
 fn turnover_of_keys_adds_at_most_a_quarter_to_a_leased_map() {
     own_process!();
-    for entries in [10_000, 13_000] {
+    for entries in [10_000, 17_000] {
         let leases = Leases::<u64>::builder().clock(ManualClock::new()).sweep_by_hand().build();
         let holder = leases.holder("ann", SEC);
         let lease = |key| holder.acquire(key).wait().unwrap();
