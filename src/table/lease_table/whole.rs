@@ -127,7 +127,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// | `grants`, `refusals`, `renewals`, `releases`, `revocations` | | always work. A panic counts as a release, so count restarts in your supervisor |
     /// | `expirations`, `held` | `LeaseWorkerHangs` | always work. If you sweep the table yourself, they follow your sweeps |
     /// | `renewal_remaining` | `LeaseNearlyLost` | needs `histograms()`, or a [`Leases` on the table](crate::docs::table#waiting-for-a-key) |
-    /// | `expiration_delay` | `LeaseSweepsAreLate` | needs a sweeper, and `histograms()` or a `Leases` |
+    /// | `expiration_delay` | `LeaseSweepsAreLate` | needs `histograms()` or a `Leases`. Without a sweeper, it shows how late a call has noticed the expiry, so do not alert on it |
     /// | `longest_held` | | needs `events(..)` or a listener; `subscribe` is not enough |
     /// | `overruns` | `LeaseWorkMayHaveRunTwice` | **always 0.** To detect late work, count the `StaleToken` errors of your writes |
     /// | `stale` | | counts failed renewals and releases, not overruns: a revoked holder that renews and then drops its guard counts twice. Without a sweeper, it can miss a late release |
