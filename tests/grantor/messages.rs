@@ -125,6 +125,7 @@ fn one_holder_can_be_cut_off() {
 }
 
 #[test]
+#[ignore = "slow: it needs its full size"]
 fn a_large_backlog_arrives_without_overflowing_the_stack() {
     let cluster = Cluster::<u64>::new(timing(), 1);
     let (here, there) = (cluster.process(), cluster.process());

@@ -10,7 +10,7 @@ use super::rows::{ROWS, Row, Subject};
 use crate::support::channel::channel;
 use crate::support::mappings::bytes_with_flag;
 use crate::support::own_process;
-use crate::support::table::{DAY, SEC, TERM_MAX, full, sized};
+use crate::support::table::{DAY, SEC, TERM_MAX, full};
 use crate::support::threads::spawn;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -110,7 +110,7 @@ fn inv_42_the_heap_is_no_larger_after_ten_times_the_requests() {
     for row in ROWS {
         print!("{:26}", row.name);
         let requests = row.requests * if full() { 20 } else { 1 };
-        for (ending, time) in COLUMNS.into_iter().step_by(sized(5, 1)) {
+        for (ending, time) in COLUMNS {
             let mut bytes = None;
             // An arena reaches its size in steps, whose times depend on hashes. A leak is proportional to
             // the requests, so it exceeds the slack at every scale. Those steps have a bounded sum, and do not.

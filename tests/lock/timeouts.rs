@@ -26,6 +26,7 @@ impl Wake for Logged {
 }
 
 #[test]
+#[ignore = "slow: it needs its full size"]
 fn each_of_100_000_timeouts_fires_at_its_tick_and_in_the_order_of_arrival() {
     const WAITERS: u32 = 100_000;
     const LIMITS: u32 = 7;

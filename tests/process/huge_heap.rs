@@ -163,6 +163,7 @@ fn mib_without_huge_pages() -> usize {
 }
 
 #[test]
+#[ignore = "slow: it fills many huge pages"]
 fn the_advice_of_a_shrink_of_many_holders_leaves_huge_pages_to_later_allocations() {
     with_huge_heap(LargeBlocks::InHeap, || {
         let world = World::new();
@@ -216,6 +217,7 @@ fn partly_purged_pages() -> Option<u64> {
 }
 
 #[test]
+#[ignore = "slow: it fills many huge pages"]
 fn a_shrink_leaves_no_huge_page_allocated_for_its_survivors() {
     with_huge_heap(LargeBlocks::InHeap, || {
         // Each attempt keeps its memory, so that the next one has a new part of the heap.
@@ -239,6 +241,7 @@ fn a_shrink_leaves_no_huge_page_allocated_for_its_survivors() {
 }
 
 #[test]
+#[ignore = "slow: it fills many huge pages"]
 fn the_kernel_does_not_refill_the_small_allocations_of_many_holders() {
     with_huge_heap(LargeBlocks::InHeap, || {
         let mut leases = Vec::from_iter((0..200_000).map(|_| None::<Lease<u64>>));

@@ -75,6 +75,7 @@ impl Scene {
 }
 
 #[test]
+#[ignore = "slow: it needs its full size"]
 fn memory_stays_flat_beside_threads_that_sleep_or_have_exited() {
     own_process!();
     let mut scene = Scene::with_sleepers();

@@ -131,6 +131,7 @@ fn a_burst_in_a_used_heap_goes_back_to_the_os() {
 
 /// Otherwise the kernel would refill them in the background. The advice costs mappings, so small allocations get none.
 #[test]
+#[ignore = "slow: it fills many huge pages"]
 fn purged_allocations_decline_huge_pages_unless_they_are_small() {
     own_process!();
     let Some(before) = bytes_with_flag("nh").filter(|_| !is_emulated()) else { return };

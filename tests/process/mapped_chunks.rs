@@ -150,6 +150,7 @@ fn a_dropped_table_unmaps_its_chunks() {
 }
 
 #[test]
+#[ignore = "slow: it fills many huge pages"]
 fn dropped_leases_unmap_their_index_their_slots_and_the_notes_of_those() {
     own_process!();
     if is_emulated() {

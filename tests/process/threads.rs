@@ -12,7 +12,7 @@ use leasehold::{Ends, Flights, Holder, KeyedLock, KeyedRwLock, Leases, LockedMap
 
 use super::rosters::resident_kib;
 use crate::support::own_process;
-use crate::support::schedules::repeats;
+use crate::support::schedules::{repeats, sized};
 
 const TERM: Duration = Duration::from_secs(3600);
 
@@ -142,8 +142,9 @@ fn threads_that_are_ending_use_every_type() {
     };
     (0..1_000).for_each(|_| use_and_end());
     let before = resident_kib();
-    (0..4_000).for_each(|_| use_and_end());
+    let threads = sized(400, 4_000);
+    (0..threads).for_each(|_| use_and_end());
     // A holder that stayed behind as a spare would take about 500 bytes each time.
     assert!(resident_kib() < before + 1024, "{before} KiB, then {}", resident_kib());
-    instances.assert_used(2 * 5_000);
+    instances.assert_used(2 * (1_000 + threads));
 }

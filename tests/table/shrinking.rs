@@ -159,7 +159,7 @@ fn a_capacity_stays() {
 
 #[test]
 fn an_iterator_returns_each_lease_once_wherever_the_pages_merge() {
-    for before in [1, 7, 20, 33] {
+    for before in [20, 1, 7, 33].into_iter().take(sized(1, 4)) {
         let table = by_hand(&ManualClock::new());
         let survivors = Vec::from_iter(burst(&table, 0).into_iter().map(|(key, _)| key));
         let mut walk = table.iter().map(|(key, _)| key);

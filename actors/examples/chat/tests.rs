@@ -28,6 +28,7 @@ async fn post(rooms: &Actors<Room>, room: &str) -> Result<usize, Busy> {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: it needs its full size"]
 async fn thousands_of_rooms_start_once_although_they_queue_for_many_terms() {
     const ROOMS: u32 = 2_000;
     let rooms = rooms(Timeouts { pool: PATIENCE, ..TIMEOUTS });

@@ -17,7 +17,7 @@ use crate::harness::{
 #[test]
 fn twenty_times_the_limit_of_keys_pass_through_and_save() {
     paused(async {
-        let limit = if is_full() { 10_000 } else { 500 };
+        let limit = if is_full() { 10_000 } else { repeats(500) as usize };
         let actors = build(builder().max_actors(limit));
         let keys = Vec::from_iter((0..20 * limit).map(|number| number.to_string()));
         for key in &keys {

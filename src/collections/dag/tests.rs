@@ -88,6 +88,7 @@ fn fans_take_few_steps() {
 }
 
 #[test]
+#[ignore = "slow: it needs its full size"]
 fn a_graph_of_dependencies_takes_few_steps() {
     let mut random = Rng::with_seed(1);
     for reach in [10, 100, SIZE] {

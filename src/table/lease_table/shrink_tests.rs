@@ -82,6 +82,7 @@ fn the_pages_in_use_move_together() {
 }
 
 #[test]
+#[ignore = "slow: it needs its full size"]
 fn the_schedule_goes_with_the_pages() {
     let table = builder().build().unwrap();
     hold(&table, 0..10 * BURST);

@@ -184,6 +184,7 @@ fn look_ups_go_to_the_pages_in_use() {
 }
 
 #[test]
+#[ignore = "slow: it needs its full size"]
 fn look_ups_in_large_tables_go_to_the_pages_in_use() {
     assert_look_ups_go_to_the_pages_in_use(60_000, 80_000);
 }

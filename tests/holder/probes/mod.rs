@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use support::growth::{GROWS_ONCE, crowd};
-use support::schedules::{Draw, for_seeds, rounds};
+use support::schedules::{Draw, for_seeds, rounds, sized};
 use support::{RECLAIMED, TERM, Task};
 
 use runtime::{Load, STEP, Source};
@@ -27,7 +27,7 @@ fn a_busy_executor_loses_no_lease_and_a_blocked_one_loses_all() {
     for mode in LEASE_MODES {
         // With the slowest polls, a wake-up from another thread takes half a term.
         let cases = [(1, 62), (2, 62), (3, 200), (12, 62), (12, 5_000), (300, 62), (1_500, 1_000)];
-        for (count, polls_per_term) in cases {
+        for (count, polls_per_term) in cases.into_iter().take(sized(6, 7)) {
             println!("{mode:?}, {count} tasks, {polls_per_term} polls per term");
             let busy = Load::Busy(TERM / polls_per_term);
             let mut service = Service::new(mode, count);
@@ -50,7 +50,7 @@ fn shrinks_cost_a_busy_executor_no_lease_and_a_blocked_one_still_loses_all() {
         let burst = crowd(&service.leases, 2 * GROWS_ONCE, &|key| key);
         (0..COUNT).for_each(|_| service.spawn(TERM, Habit::Idle));
         drop(burst);
-        for _ in 0..8 {
+        for _ in 0..sized(3, 8) {
             service.leases.shrink_to_fit();
             service.run(Load::Busy(TERM / 1_000), TERM / 2);
         }
@@ -67,7 +67,7 @@ fn a_stall_of_less_than_a_term_loses_no_lease_and_a_block_loses_all_whenever_the
     for (mode, count) in
         LEASE_MODES.into_iter().flat_map(|mode| [(mode, 2), (mode, 3), (mode, 100)])
     {
-        for begin in (0..16).map(|sixteenths| TERM + TERM / 16 * sixteenths) {
+        for begin in (0..16).step_by(sized(5, 1)).map(|sixteenths| TERM + TERM / 16 * sixteenths) {
             println!("{mode:?}, {count} tasks, from {begin:?}");
             let busy = Load::Busy(TERM / 2_000);
             let mut service = Service::new(mode, count);
@@ -244,7 +244,8 @@ fn a_hung_wait_is_found_although_its_pacer_has_gone() {
 /// A pass through the run queue takes longer than the sweeper waits for a pacer, so every batch is closed early.
 #[test]
 fn a_crowded_executor_gets_every_probe_in_turn() {
-    for (count, busy_tasks) in [(300, 200), (300, 400), (1_500, 200), (1_500, 400)] {
+    let cases = [(300, 200), (300, 400), (1_500, 200), (1_500, 400)];
+    for (count, busy_tasks) in cases.into_iter().take(sized(2, 4)) {
         println!("{count} waits, {busy_tasks} busy tasks");
         let busy = Load::Busy(TERM / 1_000);
         let mut service = Service::new(Mode::DistantDeadline, count);

@@ -142,6 +142,7 @@ fn jobs_and_actors_that_wake_every_quarter_term_survive_a_burst_of_spawns() {
 
 /// Only on one thread is the local queue unbounded. A worker's queue would overflow into the backlog.
 #[test]
+#[ignore = "slow: it needs its full size"]
 fn thousands_of_them_survive_it_on_one_thread() {
     own_process!();
     assert_none_is_lost(Executor::OneThread, 1_000);

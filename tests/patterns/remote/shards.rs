@@ -7,6 +7,7 @@ use leasehold::testing::faults::Trouble;
 use leasehold::{Cause, OpenError};
 
 use super::*;
+use crate::support::schedules::sized;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -235,8 +236,8 @@ fn requests_while_growing(count: u64, members: usize, drain: Duration) -> usize 
 
 #[test]
 fn a_group_that_grows_during_a_drain_does_not_repeat_its_requests() {
-    let without = requests_while_growing(200, 16, Duration::ZERO);
-    let with_drain = requests_while_growing(200, 16, SECOND * 20);
+    let without = requests_while_growing(sized(50, 200), 16, Duration::ZERO);
+    let with_drain = requests_while_growing(sized(50, 200), 16, SECOND * 20);
     assert!(with_drain <= without, "{with_drain} requests, and {without} without a drain");
 }
 

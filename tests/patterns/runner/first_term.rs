@@ -107,6 +107,7 @@ fn one_sweep_finds_a_hang_although_the_timer_was_set_for_an_earlier_job() {
 
 /// Idle workers take turns, so each of these jobs sets the timer of another slot.
 #[test]
+#[ignore = "slow: it needs its full size"]
 fn the_timers_of_a_grown_runner_share_their_sweeps() {
     const JOBS: u64 = 1_500;
     const INTERVAL: Duration = Duration::from_millis(48);

@@ -354,6 +354,7 @@ fn a_receive_that_is_cancelled_loses_no_shard_and_leaves_no_waker() {
 }
 
 #[test]
+#[ignore = "slow: it needs its full size"]
 fn thousands_of_shards_and_hundreds_of_members() {
     let group = Group::new(3_000);
     let (mut members, mut mine) = group.members(100);
