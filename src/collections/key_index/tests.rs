@@ -72,7 +72,7 @@ impl Table {
 
 #[test]
 fn a_search_is_current_although_comparisons_change_the_index() {
-    for seed in 0..support::schedules::repeats(200) {
+    for seed in 0..200 {
         let (table, random) = (Table::new(), RefCell::new(fastrand::Rng::with_seed(seed)));
         let below = |limit| random.borrow_mut().u64(..limit);
         for _ in 0..100 {

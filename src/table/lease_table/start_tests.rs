@@ -75,7 +75,7 @@ fn inv_24_every_start_behaves_like_the_first_hour() {
     starts.extend([3, 5, 1000, (1 << 21) - 1].into_iter().flat_map(|n| near(n << 42)));
     starts.extend(near(1 << 62));
     starts.extend([(1 << 63) - 1, (1 << 63) - (1 << 42), (1 << 63) - (1 << 41) + 1]);
-    for seed in 0..support::schedules::repeats(3) {
+    for seed in 0..3 {
         let expected = trace(ManualClock::START, seed);
         for &start in &starts {
             let actual = trace(start, seed);
