@@ -1,4 +1,8 @@
 //! Catches panics of the user's code, so that the table can finish what it is doing.
+#![cfg_attr(
+    not(any(feature = "leases", feature = "sessions")),
+    allow(dead_code, reason = "`Leases` and `Sessions` use the rest")
+)]
 
 use core::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
