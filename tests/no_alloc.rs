@@ -209,7 +209,7 @@ fn leases_on_known_integer_keys_need_no_allocation() {
 }
 
 #[test]
-#[cfg_attr(feature = "tracing", ignore = "the event of the overrun allocates")]
+#[cfg(not(feature = "tracing"))] // The event of the overrun allocates.
 fn dropping_an_expired_lease_needs_no_allocation() {
     for tier in support::TIERS {
         for is_swept in [true, false] {

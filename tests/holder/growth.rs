@@ -34,7 +34,7 @@ fn rotate(world: &World, held: &mut [Lease<u64>], rounds: u64) {
 }
 
 #[test]
-#[cfg_attr(leasehold_tiny, ignore = "that index is full with four keys")]
+#[cfg(not(leasehold_tiny))] // That index is full with four keys.
 fn it_grows_with_the_held_keys_and_not_with_the_requests() {
     for (standing, rotating, rounds, expected) in
         [(0, 2_500, 50, 0), (10_000, 16, 5_000, 1), (0, 45_000, 1, 2)]
@@ -47,7 +47,7 @@ fn it_grows_with_the_held_keys_and_not_with_the_requests() {
 }
 
 #[test]
-#[cfg_attr(leasehold_tiny, ignore = "that index holds 28 keys at most")]
+#[cfg(not(leasehold_tiny))] // That index holds 28 keys at most.
 fn few_of_many_held_keys_use_the_table_however_long_they_last() {
     let world = World::new();
     let mut held = crowd(&world.leases, 40_000, &|key| key);
@@ -212,7 +212,7 @@ fn crowded(clock: &Counting) -> (AnyTable, Leases<u64>, Vec<Lease<u64>>) {
 }
 
 #[test]
-#[cfg_attr(leasehold_tiny, ignore = "that index holds 28 keys at most")]
+#[cfg(not(leasehold_tiny))] // That index holds 28 keys at most.
 fn a_scan_visits_only_the_neighbours_of_what_is_due() {
     let clock = Counting::default();
     let (table, leases, mut held) = crowded(&clock);
@@ -249,7 +249,7 @@ fn a_scan_visits_only_the_neighbours_of_what_is_due() {
 }
 
 #[test]
-#[cfg_attr(leasehold_tiny, ignore = "that index holds 28 keys at most")]
+#[cfg(not(leasehold_tiny))] // That index holds 28 keys at most.
 fn one_sweep_reclaims_a_bounded_number_of_leases() {
     let clock = Counting::default();
     let (table, leases, held) = crowded(&clock);

@@ -33,7 +33,7 @@ fn indexed(clock: &ManualClock) -> (Leases<u64>, impl Fn()) {
 
 /// The scan resumes with a reading that is older than every deadline.
 #[test]
-#[cfg_attr(leasehold_tiny, ignore = "that index holds 28 keys at most")]
+#[cfg(not(leasehold_tiny))] // That index holds 28 keys at most.
 fn a_scan_that_is_paused_for_longer_than_a_term_misses_no_expiry() {
     for reading in 0.. {
         let clock = ManualClock::new();
@@ -59,7 +59,7 @@ fn a_scan_that_is_paused_for_longer_than_a_term_misses_no_expiry() {
 /// The long calls end before, between and after the visits that find their distant deadlines. The visit of a lease with a
 /// waiter reads the clock, so some calls end after their own visit, but before the scan lowers the due of their line.
 #[test]
-#[cfg_attr(leasehold_tiny, ignore = "that index holds 28 keys at most")]
+#[cfg(not(leasehold_tiny))] // That index holds 28 keys at most.
 fn a_deadline_that_moves_back_during_a_scan_is_kept() {
     for reading in 0.. {
         let clock = ManualClock::new();

@@ -36,7 +36,7 @@ fn burst(leases: &Leases<u64>) -> bool {
 }
 
 #[test]
-#[cfg_attr(leasehold_tiny, ignore = "that index is full with four keys")]
+#[cfg(not(leasehold_tiny))] // That index is full with four keys.
 fn leases_that_stay_above_exclude_hand_over_and_expire() {
     const STAYING: u64 = 1_000;
     let world = World::new();
@@ -61,7 +61,7 @@ fn leases_that_stay_above_exclude_hand_over_and_expire() {
 }
 
 #[test]
-#[cfg_attr(leasehold_tiny, ignore = "its levels have about one size")]
+#[cfg(not(leasehold_tiny))] // Its levels have about one size.
 fn a_larger_top_waits_longer_and_is_used_again() {
     let world = World::new();
     drop(crowd(&world.leases, 45_000, &|key| key));
@@ -76,7 +76,7 @@ fn a_larger_top_waits_longer_and_is_used_again() {
 }
 
 #[test]
-#[cfg_attr(leasehold_tiny, ignore = "that index returns within a few requests")]
+#[cfg(not(leasehold_tiny))] // That index returns within a few requests.
 fn it_stays_on_the_top_while_many_keys_are_held() {
     let world = World::new();
     let _held = crowd(&world.leases, GROWS_ONCE, &|key| key);
@@ -87,7 +87,7 @@ fn it_stays_on_the_top_while_many_keys_are_held() {
 }
 
 #[test]
-#[cfg_attr(leasehold_tiny, ignore = "that index returns within a few requests")]
+#[cfg(not(leasehold_tiny))] // That index returns within a few requests.
 fn it_stays_on_the_top_between_waves() {
     let world = World::new();
     for _ in 0..10 {

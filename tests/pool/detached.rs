@@ -104,7 +104,7 @@ fn a_burst_of_hangs_is_counted_in_a_few_lines() {
 }
 
 #[test]
-#[cfg_attr(windows, ignore = "`process::exit` skips `atexit`, which flushes the log")]
+#[cfg(not(windows))] // `process::exit` skips `atexit`, which flushes the log.
 fn dropping_the_pool_reports_the_hangs_of_the_last_interval() {
     assert_prints(&[(1, PoolError::Hung), (1, PoolError::Hung)], || {
         let rig = Rig::new(1);

@@ -127,7 +127,7 @@ impl Clock for Stalling {
 
 /// The scan has reset what was due, and reads the clock once for each of over a hundred groups of lines.
 #[test]
-#[cfg_attr(leasehold_tiny, ignore = "that index holds 20 keys at most")]
+#[cfg(not(leasehold_tiny))] // That index holds 20 keys at most.
 fn a_child_that_was_forked_in_a_scan_of_a_grown_index_reclaims_every_lease() {
     const LEASES: u64 = 500;
     own_process!();

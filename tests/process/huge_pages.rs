@@ -30,7 +30,7 @@ fn table(huge_pages: bool) -> LeaseTable<u64, leasehold::table::DefaultHashBuild
 }
 
 #[test]
-#[cfg_attr(leasehold_tiny, ignore = "that build gives the OS no advice")]
+#[cfg(not(leasehold_tiny))] // That build gives the OS no advice.
 fn a_large_table_asks_for_huge_pages_unless_it_is_built_without() {
     own_process!();
     let Some(before) = advised() else {
@@ -46,7 +46,7 @@ fn a_large_table_asks_for_huge_pages_unless_it_is_built_without() {
 }
 
 #[test]
-#[cfg_attr(leasehold_tiny, ignore = "that build gives the OS no advice")]
+#[cfg(not(leasehold_tiny))] // That build gives the OS no advice.
 fn many_sessions_ask_for_huge_pages_unless_they_are_built_without() {
     own_process!();
     let Some(before) = advised() else { return };
