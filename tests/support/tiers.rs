@@ -10,7 +10,7 @@
 //! - **Time before a page's floor**, where the table's time stands still and the index's does not. A script
 //!   [stops comparing](Log::stop_comparing) if the clock steps back that far, and still checks the guarantees.
 //! - **What depends on the hasher's random seed**, such as which request finds another key's permit expired before the
-//!   sweep does. A difference counts if three runs show it.
+//!   sweep does, or the order in which `revoke_all` awaits permits. A difference counts if [`RUNS`] runs all show it.
 //! - **Metrics of the storage**: `evictions`, and `expiration_delay`, which the table does not measure for every expiry.
 //! - **When an expiry is counted**: by the next sweep at the latest, so metrics are compared only after one. A lease
 //!   that is given back before anything has found it expired can count as released.
@@ -29,6 +29,9 @@ use leasehold::{Key, Leases};
 
 use super::table::Table;
 use super::{TIERS, Tier, World};
+
+/// How often a script is repeated while the tiers differ. The hasher's seed can make half of the runs differ.
+const RUNS: usize = 16;
 
 /// The leases that a script runs on.
 pub struct Subject<K: Key> {
@@ -174,10 +177,10 @@ pub fn assert_agree<A: Clone + Debug>(script: &[A], run: impl Fn(Tier, &[A], &Lo
     }
 }
 
-/// Describes a failure, or a difference that three runs show.
+/// Describes a failure, or a difference that all [`RUNS`] show.
 fn difference<A>(script: &[A], run: &impl Fn(Tier, &[A], &Log)) -> Option<String> {
     let mut report = None;
-    for _ in 0..3 {
+    for _ in 0..RUNS {
         let mut logs = Vec::new();
         for tier in TIERS {
             let log = Log::default();
