@@ -20,12 +20,14 @@ pub(crate) struct Streaks {
     start: Option<StartStreak>,
     timer: Option<TimerStreak>,
     messages: Option<MessageStreak>,
+    /// Whether a message has failed, and no step has succeeded since.
+    follows_failed_message: bool,
 }
 
 /// Who has sent a message.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sender {
-    /// The `start` that follows a failure of the key that the message is for.
+    /// The key's own `start`, after a failed message.
     Restart,
     /// Any other step, task or thread, or a caller.
     Other,
@@ -77,6 +79,7 @@ impl Streaks {
         timer: Option<Instant>,
         now: Instant,
     ) -> Duration {
+        self.follows_failed_message |= step == Step::Message;
         match step {
             Step::Start => {
                 let first = StartStreak { since: now, newest_send: now };
@@ -98,14 +101,20 @@ impl Streaks {
         since.map(|since| now - since)
     }
 
-    /// Records that the inbox has accepted a one-way message.
-    pub(crate) fn record_send(&mut self, sender: Sender) {
-        match (sender, &mut self.start, &mut self.messages) {
+    /// Records that the inbox has accepted a one-way message, and returns its sender.
+    pub(crate) fn record_send(&mut self, is_from_start: bool) -> Sender {
+        if !is_from_start && let Some(start) = &mut self.start {
             // The key runs no other step while its `start` fails, so this is from outside.
-            (Sender::Other, Some(start), _) => start.newest_send = Instant::now(),
-            (Sender::Restart, _, Some(messages)) => messages.surplus += 1,
-            _ => {}
+            start.newest_send = Instant::now();
         }
+        // Any other `start` replaces no failed message, so what it sends is a finite backlog.
+        if !is_from_start || !self.follows_failed_message {
+            return Sender::Other;
+        }
+        if let Some(messages) = &mut self.messages {
+            messages.surplus += 1;
+        }
+        Sender::Restart
     }
 
     /// Returns for how long the newest one-way message has waited for a `start` that fails.
@@ -116,6 +125,7 @@ impl Streaks {
     /// Records that a step has succeeded, and whether it has left a timer.
     pub(crate) fn record_success(&mut self, step: Step, has_timer: bool) {
         self.start = None;
+        self.follows_failed_message = false;
         if step == Step::Timer || !has_timer {
             self.forget_timer();
         }

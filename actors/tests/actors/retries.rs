@@ -532,6 +532,28 @@ fn a_finite_backlog_that_the_first_start_has_sent_is_not_delayed() {
 }
 
 #[test]
+fn a_finite_backlog_that_start_has_sent_after_a_failed_start_or_timer_is_not_delayed() {
+    for step in [Step::Start, Step::Timer] {
+        paused(async {
+            let actors = probes();
+            actors.shared().script("a", step, Act::Fail);
+            actors.send("a", Act::run(|cx| cx.set_timer(ms(1)))).unwrap();
+            sleep(ms(10)).await;
+            assert_eq!(actors.stats().failures, 1);
+
+            let failure = || send_to_self(fail_slowly());
+            let failures = (0..100).fold(Act::Nothing, |act, _| act.then(failure()));
+            actors.shared().script("a", Step::Timer, Act::Nothing);
+            actors.shared().script("a", Step::Start, failures.then(send_to_self(Act::Note(1))));
+            actors.call("a", Act::Nothing).await.unwrap();
+            actors.shared().script("a", Step::Start, send_to_self(Act::Nothing));
+            sleep(ms(110)).await;
+            assert_eq!(actors.shared().notes("a"), [1], "{step:?}");
+        });
+    }
+}
+
+#[test]
 fn a_call_does_not_wait_for_an_actor_that_backs_off_from_its_own_messages() {
     paused(async {
         let actors = a_minute_after_a_failure(send_to_self(fail_slowly())).await;

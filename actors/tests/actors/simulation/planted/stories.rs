@@ -279,14 +279,13 @@ fn the_oracle_rejects_a_wrong_backoff_from_own_messages() {
         }
         story.stop(StopReason::Requested)
     };
-    // What the first instance has sent is a finite backlog.
-    let after_first = || Story::of(1).send().spin().spin();
-    recovers(after_first()).assert_valid();
-    recovers(after_first().pass(50)).breaks(Rule::OnTime);
-
-    let once = || Story::in_outage().pass(100).spin();
-    recovers(once()).assert_valid();
-    recovers(once().pass(50)).breaks(Rule::OnTime);
+    // What `start` has sent before any message has failed is a finite backlog, even if it has failed itself.
+    let once = || Story::of(1).send().spin().spin();
+    let after_outage = || Story::in_outage().pass(100).spin().spin();
+    for story in [&once as &dyn Fn() -> Story, &after_outage] {
+        recovers(story()).assert_valid();
+        recovers(story().pass(50)).breaks(Rule::OnTime);
+    }
 
     let twice = || once().spin();
     recovers(twice().pass(50)).assert_valid();
