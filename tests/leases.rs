@@ -16,7 +16,6 @@ mod monitor;
 mod ordinary;
 mod patterns;
 mod pool;
-mod process;
 mod sessions;
 mod stalled;
 mod waiting;

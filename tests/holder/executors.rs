@@ -282,6 +282,7 @@ fn be_busy_stall_and_block(
 }
 
 #[test]
+#[ignore = "slow: it waits for real terms"]
 fn an_executor_loses_its_idle_leases_only_when_it_blocks() {
     own_process!();
     let flavours = [

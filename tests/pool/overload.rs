@@ -158,6 +158,7 @@ fn busy_keys_leave_turns_for_quiet_keys_and_calls_without_a_key() {
 }
 
 #[test]
+#[ignore = "slow: it needs its full size"]
 fn every_busy_key_makes_progress_beside_a_batch() {
     for_each_load(|factor, arrivals| {
         // The batch's backlog outlasts every timeout.

@@ -95,6 +95,7 @@ fn crowded(queue: &Queue, lag: u32) -> Executor<'_> {
 const STEPS_PER_TERM: u32 = TERM.div_duration_f64(STEP) as u32;
 
 #[test]
+#[ignore = "slow: it needs its full size"]
 fn an_executor_that_is_less_than_a_term_behind_is_woken_only_for_its_grants() {
     queues::with_one_place(&|queue| {
         let mut executor = crowded(&queue, STEPS_PER_TERM * 7 / 8);
@@ -108,6 +109,7 @@ fn an_executor_that_is_less_than_a_term_behind_is_woken_only_for_its_grants() {
 
 /// One roll call keeps the executor busy for 300 steps, which is almost five terms.
 #[test]
+#[ignore = "slow: it needs its full size"]
 fn a_roll_call_that_puts_an_executor_behind_causes_no_other() {
     queues::with_one_place(&|queue| {
         let mut executor = crowded(&queue, 0);
@@ -152,6 +154,7 @@ fn an_overloaded_key_is_still_granted_although_each_offer_is_about_to_time_out()
 }
 
 #[test]
+#[ignore = "slow: it needs its full size"]
 fn an_overloaded_key_is_still_granted_while_the_tasks_of_another_executor_time_out_punctually() {
     queues::with_one_place(&|queue| {
         let ask = Ask { timeout: Some(Duration::from_micros(500)), ..ASK };

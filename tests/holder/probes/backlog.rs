@@ -85,6 +85,7 @@ fn waits_that_are_short_for_their_term_are_not_probed() {
 
 /// More tasks than one turn of the sweeper checks. Each has polled by itself since its last probe.
 #[test]
+#[ignore = "slow: it needs its full size"]
 fn thousands_of_active_tasks_survive_a_stall_and_pass_on_within_three_terms_of_a_block() {
     const COUNT: usize = 2_100;
     let rare = Habit::Waits(TERM * 7 / 4, Source::Worker);

@@ -1,4 +1,7 @@
 //! Tests that measure or disturb the whole process. Each one runs in a child process.
+#![cfg(not(any(leasehold_loom, leasehold_shuttle)))]
+
+extern crate support;
 
 mod counter;
 mod fork;
