@@ -7,6 +7,7 @@ use tokio::sync::oneshot;
 use tokio::task::{self, AbortHandle};
 
 use super::envelope::SharedEnvelope;
+use super::retry::Sender;
 use crate::actor::{Actor, StopReason};
 use crate::context::Context;
 use crate::failure::Step;
@@ -93,10 +94,10 @@ impl<A: Actor> Activation<A> {
         !matches!(self.status, Status::Queued(_))
     }
 
-    /// Returns whether the current task runs this instance's `start`.
-    pub(crate) fn is_in_own_start(&self) -> bool {
+    /// Returns who is sending a message after a failure, judging by the current task.
+    pub(crate) fn sender(&self) -> Sender {
         let is_own = self.task.as_ref().is_some_and(|own| Some(own.abort.id()) == task::try_id());
-        is_own && self.step == Step::Start
+        if is_own && self.step == Step::Start { Sender::Restart } else { Sender::Other }
     }
 
     pub(crate) fn is_in_backoff(&self) -> bool {

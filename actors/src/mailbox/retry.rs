@@ -20,14 +20,12 @@ pub(crate) struct Streaks {
     start: Option<StartStreak>,
     timer: Option<TimerStreak>,
     messages: Option<MessageStreak>,
-    /// Whether a message has failed, and no step has succeeded since.
-    follows_failed_message: bool,
 }
 
 /// Who has sent a message.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sender {
-    /// The key's own `start`, after a failed message.
+    /// The `start` that follows a failure of the key that the message is for.
     Restart,
     /// Any other step, task or thread, or a caller.
     Other,
@@ -47,12 +45,15 @@ struct MessageStreak {
     since: Instant,
     /// How many more messages `start` has sent since the last failure than have ended.
     surplus: usize,
+    /// How many of the messages that were unread at its first failure are left. They are a finite backlog, and never wait.
+    backlog: usize,
 }
 
 impl MessageStreak {
     /// Returns the streak after a message has ended, or `None` if the inbox has become shorter.
     fn after_message(self) -> Option<Self> {
-        Some(Self { surplus: self.surplus.checked_sub(1)?, ..self })
+        let backlog = self.backlog.saturating_sub(1);
+        Some(Self { surplus: self.surplus.checked_sub(1)?, backlog, ..self })
     }
 }
 
@@ -79,7 +80,6 @@ impl Streaks {
         timer: Option<Instant>,
         now: Instant,
     ) -> Duration {
-        self.follows_failed_message |= step == Step::Message;
         match step {
             Step::Start => {
                 let first = StartStreak { since: now, newest_send: now };
@@ -93,28 +93,26 @@ impl Streaks {
         }
     }
 
-    /// Records the failure of a message that has left only messages from restarts unread. Returns for how long
-    /// messages have been failing, or `None` if the inbox is shorter than at the previous failure.
-    pub(crate) fn extend_messages(&mut self, now: Instant) -> Option<Duration> {
-        let since = self.messages.take().and_then(MessageStreak::after_message).map(|it| it.since);
-        self.messages = Some(MessageStreak { since: since.unwrap_or(now), surplus: 0 });
-        since.map(|since| now - since)
+    /// Records the failure of a message that has left only these messages from restarts unread. Returns for how long
+    /// messages have been failing, or `None` if this one has begun a streak or was of its backlog.
+    pub(crate) fn extend_messages(&mut self, unread: usize, now: Instant) -> Option<Duration> {
+        let is_past_backlog = self.messages.as_ref().is_some_and(|streak| streak.backlog == 0);
+        let Some(streak) = self.messages.take().and_then(MessageStreak::after_message) else {
+            self.messages = Some(MessageStreak { since: now, surplus: 0, backlog: unread });
+            return None;
+        };
+        self.messages = Some(MessageStreak { surplus: 0, ..streak });
+        is_past_backlog.then(|| now - streak.since)
     }
 
-    /// Records that the inbox has accepted a one-way message, and returns its sender.
-    pub(crate) fn record_send(&mut self, is_from_start: bool) -> Sender {
-        if !is_from_start && let Some(start) = &mut self.start {
+    /// Records that the inbox has accepted a one-way message.
+    pub(crate) fn record_send(&mut self, sender: Sender) {
+        match (sender, &mut self.start, &mut self.messages) {
             // The key runs no other step while its `start` fails, so this is from outside.
-            start.newest_send = Instant::now();
+            (Sender::Other, Some(start), _) => start.newest_send = Instant::now(),
+            (Sender::Restart, _, Some(messages)) => messages.surplus += 1,
+            _ => {}
         }
-        // Any other `start` replaces no failed message, so what it sends is a finite backlog.
-        if !is_from_start || !self.follows_failed_message {
-            return Sender::Other;
-        }
-        if let Some(messages) = &mut self.messages {
-            messages.surplus += 1;
-        }
-        Sender::Restart
     }
 
     /// Returns for how long the newest one-way message has waited for a `start` that fails.
@@ -125,7 +123,6 @@ impl Streaks {
     /// Records that a step has succeeded, and whether it has left a timer.
     pub(crate) fn record_success(&mut self, step: Step, has_timer: bool) {
         self.start = None;
-        self.follows_failed_message = false;
         if step == Step::Timer || !has_timer {
             self.forget_timer();
         }

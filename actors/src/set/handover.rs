@@ -136,7 +136,7 @@ impl<A: Actor> Set<A> {
             streaks.forget_messages();
             return None;
         }
-        let failing_for = streaks.extend_messages(now)?;
+        let failing_for = streaks.extend_messages(state.inbox.len(), now)?;
         Some(self.backoff(failing_for, hash, now).min(for_timer.unwrap_or(Duration::MAX)))
     }
 

@@ -193,12 +193,14 @@ impl<A: Actor> Set<A> {
         if state.inbox.len() >= self.settings.mailbox_capacity {
             return Err(self.count_rejection(CallError::MailboxFull));
         }
-        // No caller has to wait for a backoff, whoever it is.
+        // No caller has to wait for a backoff, whoever it is. Neither does what `start` sends before any failure, as that
+        // is a finite backlog.
         let mut sender = Sender::Other;
         if kind == Kind::Send
             && let Some(streaks) = &mut state.streaks
         {
-            sender = streaks.record_send(state.activation.is_in_own_start());
+            sender = state.activation.sender();
+            streaks.record_send(sender);
         }
         state.inbox.push(envelope, sender);
         Ok(())

@@ -453,9 +453,23 @@ fn an_actor_whose_start_sends_it_a_failing_message_backs_off() {
             let origin = Instant::now();
             let actors = a_minute_after_a_failure(start).await;
             let starts = actors.shared().times("a", Event::Start, origin);
-            assert!(starts.len() < 30, "{} starts", starts.len());
+            assert!(starts.len() < 35, "{} starts", starts.len());
             assert!(*starts.last().unwrap() >= secs(49), "{starts:?}");
         }
+    });
+}
+
+#[test]
+fn an_actor_whose_timer_fails_too_still_backs_off_from_its_own_messages() {
+    paused(async {
+        let set_timer = Act::run(|cx| cx.set_timer_if_sooner(secs(1)));
+        let actors = probes();
+        actors.shared().script("a", Step::Start, set_timer.then(send_to_self(fail_slowly())));
+        actors.shared().script("a", Step::Timer, fail_slowly());
+        actors.send("a", Act::Fail).unwrap();
+        sleep(secs(60)).await;
+        let starts = actors.stats().starts;
+        assert!((50..200).contains(&starts), "{starts} starts");
     });
 }
 
@@ -468,7 +482,8 @@ fn a_message_from_outside_is_handled_at_once_by_an_actor_that_backs_off_from_its
         sleep(ms(50)).await;
         assert_eq!(actors.shared().notes("a"), [1]);
 
-        // The backoff resumes.
+        // The backoff resumes, once the messages that are unread now have failed.
+        sleep(ms(100)).await;
         let before = actors.stats().starts;
         sleep(secs(60)).await;
         assert!(actors.stats().starts < before + 30);
@@ -532,12 +547,17 @@ fn a_finite_backlog_that_the_first_start_has_sent_is_not_delayed() {
 }
 
 #[test]
-fn a_finite_backlog_that_start_has_sent_after_a_failed_start_or_timer_is_not_delayed() {
-    for step in [Step::Start, Step::Timer] {
+fn a_finite_backlog_that_start_has_sent_after_a_failure_is_not_delayed() {
+    for step in [Step::Start, Step::Timer, Step::Message] {
         paused(async {
             let actors = probes();
             actors.shared().script("a", step, Act::Fail);
-            actors.send("a", Act::run(|cx| cx.set_timer(ms(1)))).unwrap();
+            // The timer keeps the mailbox, and so the memory of the failure.
+            let delay = if step == Step::Timer { ms(1) } else { secs(60) };
+            actors.send("a", Act::run(move |cx| cx.set_timer(delay))).unwrap();
+            if step == Step::Message {
+                actors.send("a", Act::Fail).unwrap();
+            }
             sleep(ms(10)).await;
             assert_eq!(actors.stats().failures, 1);
 

@@ -75,28 +75,28 @@ struct Spin {
     since: Duration,
     /// Since the last of these failures: what `start` has sent, less the messages that have ended.
     surplus: usize,
+    /// What is left of the messages that were unread at its first failure.
+    backlog: usize,
 }
 
 impl Spin {
     /// Returns the streak after a message has ended, if it goes on.
     fn after_message(self) -> Option<Self> {
-        Some(Self { surplus: self.surplus.checked_sub(1)?, ..self })
+        let backlog = self.backlog.saturating_sub(1);
+        Some(Self { surplus: self.surplus.checked_sub(1)?, backlog, ..self })
     }
-}
 
-/// Whether a key remembers that a message has failed since its last successful step.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum FailedMessage {
-    #[default]
-    No,
-    /// Only a call has kept the mailbox, and it may have left.
-    Possibly,
-    Certainly,
+    /// Returns for how long it has lasted, if the failure of a message now causes a backoff.
+    fn lasted(self, now: Duration) -> Option<Duration> {
+        (self.surplus > 0 && self.backlog == 0).then(|| now - self.since)
+    }
 }
 
 #[derive(Debug, Default)]
 struct Running {
     step: Option<Step>,
+    /// Whether it has inherited one-way messages or the timer from an instance that has failed.
+    is_successor: bool,
     /// Replaces the key's plan if the step succeeds.
     draft: Plan,
     /// Whether `Actors::stop` has found this instance.
@@ -115,12 +115,13 @@ struct State {
     posted: BTreeSet<u32>,
     /// The accepted one-way messages among them.
     unread: BTreeSet<u32>,
-    /// Those of them that no `start` after a failed message has sent.
+    /// Those of them that no `start` after a failure has sent.
     urgent: BTreeSet<u32>,
     /// Those that may need no backoff: they were ahead of a call that may have left, or it is unknown whether the
-    /// `start` that has sent them follows a failed message.
+    /// `start` that has sent them follows a failure.
     maybe_urgent: BTreeSet<u32>,
-    failed_message: FailedMessage,
+    /// Whether the last instance has failed while a message was posted. A call then keeps the mailbox, unless it has left.
+    may_have_successor: bool,
     /// The last message that the key has sent itself.
     own_message: Option<u32>,
     /// When it last accepted a one-way message from anyone else.
@@ -173,11 +174,9 @@ impl State {
 
     /// Continues each streak with a message that has failed now, or begins another.
     fn fail_message(&mut self, now: Duration) {
-        if self.has_work() || self.has_pending_call() {
-            self.failed_message = FailedMessage::Certainly;
-        }
         self.change_spins(Spin::after_message);
-        let next = |spin: Option<Spin>| Spin { since: spin.map_or(now, |it| it.since), surplus: 0 };
+        let first = Spin { since: now, surplus: 0, backlog: self.unread.len() };
+        let next = |spin: Option<Spin>| Spin { surplus: 0, ..spin.unwrap_or(first) };
         let is_certain = !self.unread.is_empty()
             && !self.has_pending_call()
             && self.unread.is_disjoint(&self.maybe_urgent);
@@ -227,9 +226,6 @@ impl State {
         if !self.has_work() {
             self.start_fails_since = None;
             self.retry = None;
-        }
-        if !self.has_work() && self.running.is_none() {
-            self.failed_message = self.failed_message.min(FailedMessage::Possibly);
         }
     }
 }
@@ -344,12 +340,12 @@ impl Model<'_> {
             self.state.newest_send = self.now;
             return Ok(());
         }
-        let is_from_start = self.running()?.step == Some(Step::Start);
-        if !is_from_start || self.state.failed_message == FailedMessage::No {
+        let Running { step, is_successor, .. } = *self.running()?;
+        if step != Some(Step::Start) || !is_successor && !self.state.may_have_successor {
             self.state.urgent.insert(id);
             return Ok(());
         }
-        if self.state.failed_message == FailedMessage::Possibly {
+        if !is_successor {
             self.state.maybe_urgent.insert(id);
         }
         self.state.change_spins(|spin| Some(Spin { surplus: spin.surplus + 1, ..spin }));
@@ -379,12 +375,13 @@ impl Model<'_> {
     }
 
     fn start(&mut self) -> Verdict {
+        let is_successor = self.state.retry.is_some();
         let earliest = self.state.retry.take().map_or(AT_ONCE, |retry| retry.earliest);
         require!(Backoff, self.now >= earliest, "it has started before {earliest:?}");
         let is_needed = !self.state.is_closed() || !self.state.posted.is_empty();
         require!(Shutdown, is_needed, "it has started without a message");
         self.note(Situation::TimerOutlivesFailure, self.state.plan.timer.is_some());
-        self.state.running = Some(Running::default());
+        self.state.running = Some(Running { is_successor, ..Running::default() });
         self.begin(Step::Start)?;
         Ok(())
     }
@@ -464,7 +461,7 @@ impl Model<'_> {
         let draft = running.draft;
         match step {
             Step::Start => {
-                self.state.failed_message = FailedMessage::No;
+                self.state.may_have_successor = false;
                 let has_failed = self.state.start_fails_since.take().is_some();
                 let have_waited = has_failed && !self.state.unread.is_empty();
                 self.note(Situation::MessageOutlivesFailedStart, have_waited);
@@ -485,6 +482,7 @@ impl Model<'_> {
         let now = self.now;
         let state = &mut self.state;
         let failed = state.running.take().unwrap_or_default();
+        state.may_have_successor = !state.posted.is_empty();
         let has_changed_timer = failed.step == Some(Step::Message)
             && failed.draft.timer.is_some() != state.plan.timer.is_some();
 
@@ -567,7 +565,7 @@ impl Model<'_> {
     /// Returns when a successor starts, if a message has just failed.
     fn next_start_after_message(&mut self) -> Window {
         let now = self.now;
-        let lasted = |spin: Option<Spin>| Some(now - spin?.after_message()?.since);
+        let lasted = |spin: Option<Spin>| spin?.lasted(now);
         let certain = lasted(self.state.certain_spin);
         let possible = lasted(self.state.possible_spin).filter(|_| !self.state.unread.is_empty());
         self.state.fail_message(now);

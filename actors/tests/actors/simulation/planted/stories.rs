@@ -279,15 +279,21 @@ fn the_oracle_rejects_a_wrong_backoff_from_own_messages() {
         }
         story.stop(StopReason::Requested)
     };
-    // What `start` has sent before any message has failed is a finite backlog, even if it has failed itself.
-    let once = || Story::of(1).send().spin().spin();
-    let after_outage = || Story::in_outage().pass(100).spin().spin();
-    for story in [&once as &dyn Fn() -> Story, &after_outage] {
-        recovers(story()).assert_valid();
-        recovers(story().pass(50)).breaks(Rule::OnTime);
-    }
+    // What the first instance has sent is a finite backlog.
+    let after_first = || Story::of(1).send().spin().spin();
+    recovers(after_first()).assert_valid();
+    recovers(after_first().pass(50)).breaks(Rule::OnTime);
 
-    let twice = || once().spin();
+    let once = || Story::in_outage().pass(100).spin();
+    recovers(once()).assert_valid();
+    recovers(once().pass(50)).breaks(Rule::OnTime);
+
+    // Nor does what was unread at the first failure wait.
+    let backlog = || once().spin();
+    recovers(backlog()).assert_valid();
+    recovers(backlog().pass(50)).breaks(Rule::OnTime);
+
+    let twice = || backlog().spin();
     recovers(twice().pass(50)).assert_valid();
     recovers(twice().pass(40)).breaks(Rule::Backoff);
     recovers(twice().pass(110)).breaks(Rule::OnTime);
