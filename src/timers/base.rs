@@ -24,17 +24,11 @@ pub(crate) trait Timebase: Send + Sync {
     /// Returns the current tick.
     fn now(&self) -> u64;
 
-    /// Returns the current tick if the driver is open and swept, and certainly accepts a term of so many ticks.
-    /// Otherwise returns [`NOT_GRANTING`].
+    /// Returns the current tick if the driver [is granting](TimeDriver::is_granting) this term, and otherwise [`NOT_GRANTING`].
     ///
     /// It is a trait method so that the fast path makes one dynamic call.
     fn now_if_granting(&self, term: u64) -> u64 {
-        let driver = self.driver();
-        if driver.passes_gate(term) && driver.sweeper.is_started() {
-            self.now()
-        } else {
-            NOT_GRANTING
-        }
+        if self.driver().is_granting(term) { self.now() } else { NOT_GRANTING }
     }
 
     /// Returns whether the clock is tokio's and is paused, so that it jumps whenever the runtime is idle.

@@ -40,7 +40,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         ticks: u64,
         keep: impl FnOnce(Handle) -> FirstTry,
     ) -> FirstTry {
-        if !self.time.sweeper.is_started() || !self.time.passes_gate(ticks) {
+        if !self.time.is_granting(ticks) {
             return FirstTry::Skipped;
         }
         let hash = Hash::of(&self.hasher, key);

@@ -4,11 +4,14 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, RwLock};
 use std::thread;
 
-use leasehold::AcquireError;
+use leasehold::clock::ManualClock;
 use leasehold::permits::{MAX_PERMITS, Permit};
+use leasehold::{AcquireError, Leases};
 
 use super::HELD;
-use crate::support::keys::{Census, Odd};
+use crate::support::erased::on_clock;
+use crate::support::keys::{Census, Odd, Op, has_acted, meanwhile};
+use crate::support::pausing::{Pausing, has_paused, pause_at};
 use crate::support::threads::spawn_in;
 use crate::support::{RECLAIMED, TERM, TICK, Task, Tier, World};
 
@@ -103,6 +106,27 @@ fn a_closed_table_grants_no_permits() {
     drop(held);
     assert_eq!(waiter.run().unwrap().unwrap_err(), AcquireError::Closed);
     assert_eq!(ann.permit(1, 1).wait().unwrap_err(), AcquireError::Closed);
+}
+
+#[test]
+fn a_request_that_pauses_gets_no_permit_after_a_close() {
+    let table = on_clock(Pausing(ManualClock::new())).sweep_by_hand().build().unwrap();
+    let ann = Leases::from(table.clone()).holder("ann", TERM);
+    drop(ann.permit(1, 1).wait().unwrap());
+    pause_at(0, move || table.close());
+    assert_eq!(ann.permit(1, 1).wait().unwrap_err(), AcquireError::Closed);
+    assert!(has_paused());
+}
+
+#[test]
+fn a_slow_key_does_not_shorten_the_term_of_a_permit() {
+    let World { clock, leases, .. } = World::of(Tier::Fast);
+    let (ann, key) = (leases.holder("ann", TERM), || Odd::new(1, &Census::new()));
+    let remaining = ann.permit(key(), 1).wait().unwrap().remaining();
+    let request = ann.permit(key(), 1);
+    meanwhile(Op::Clone, move || clock.advance(TERM / 2));
+    assert_eq!(request.wait().unwrap().remaining(), remaining);
+    assert!(has_acted());
 }
 
 #[test]
