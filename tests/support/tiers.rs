@@ -10,7 +10,8 @@
 //! - **Time before a page's floor**, where the table's time stands still and the index's does not. A script
 //!   [stops comparing](Log::stop_comparing) if the clock steps back that far, and still checks the guarantees.
 //! - **What depends on the hasher's random seed**, such as which request finds another key's permit expired before the
-//!   sweep does, or the order in which `revoke_all` awaits permits. A difference counts if [`RUNS`] runs all show it.
+//!   sweep does, or the order in which `revoke_all` awaits permits. Such a difference is allowed only if each tier, with
+//!   other seeds, also writes exactly the other's log. So no grant or error passes that only one tier can return.
 //! - **Metrics of the storage**: `evictions`, and `expiration_delay`, which the table does not measure for every expiry.
 //! - **When an expiry is counted**: by the next sweep at the latest, so metrics are compared only after one. A lease
 //!   that is given back before anything has found it expired can count as released.
@@ -28,10 +29,12 @@ use leasehold::metrics::Stats;
 use leasehold::{Key, Leases};
 
 use super::table::Table;
-use super::{TIERS, Tier, World};
+use super::{Tier, World};
 
-/// How often a script is repeated while the tiers differ. The hasher's seed can make half of the runs differ.
-const RUNS: usize = 16;
+/// How many seeds a tier gets to write the other's log. That may need keys which share one of 64 shards.
+const RUNS: usize = 4_000;
+/// The same while a script is minimised, which tries hundreds that really differ.
+const RUNS_TO_MINIMISE: usize = 32;
 
 /// The leases that a script runs on.
 pub struct Subject<K: Key> {
@@ -157,7 +160,7 @@ pub fn events(trace: &str) -> Vec<String> {
 
 /// Runs a script on both tiers. If a run panics or their logs differ, this panics with a minimised script and its logs.
 pub fn assert_agree<A: Clone + Debug>(script: &[A], run: impl Fn(Tier, &[A], &Log)) {
-    let Some(mut report) = difference(script, &run) else { return };
+    let Some(mut report) = difference(script, &run, RUNS) else { return };
     let mut script = script.to_vec();
     let mut size = script.len().div_ceil(2).max(1);
     loop {
@@ -165,7 +168,7 @@ pub fn assert_agree<A: Clone + Debug>(script: &[A], run: impl Fn(Tier, &[A], &Lo
         while start < script.len() {
             let mut shorter = script.clone();
             shorter.drain(start..script.len().min(start + size));
-            match difference(&shorter, &run) {
+            match difference(&shorter, &run, RUNS_TO_MINIMISE) {
                 Some(found) => (script, report) = (shorter, found),
                 None => start += size,
             }
@@ -177,33 +180,34 @@ pub fn assert_agree<A: Clone + Debug>(script: &[A], run: impl Fn(Tier, &[A], &Lo
     }
 }
 
-/// Describes a failure, or a difference that all [`RUNS`] show.
-fn difference<A>(script: &[A], run: &impl Fn(Tier, &[A], &Log)) -> Option<String> {
-    let mut report = None;
-    for _ in 0..RUNS {
-        let mut logs = Vec::new();
-        for tier in TIERS {
-            let log = Log::default();
-            let outcome = quietly(|| run(tier, script, &log));
-            let mut lines = log.lines.into_inner();
-            if let Err(message) = outcome {
-                return Some(format!("{}\nFAILED on {tier:?}: {message}", last(&lines)));
-            }
-            lines.truncate(log.compared.get().unwrap_or(usize::MAX));
-            logs.push(lines);
+/// Describes a failure, or a log of one tier that the other does not write in so many runs.
+fn difference<A>(script: &[A], run: &impl Fn(Tier, &[A], &Log), runs: usize) -> Option<String> {
+    let log_of = |tier| {
+        let log = Log::default();
+        let outcome = quietly(|| run(tier, script, &log));
+        let mut lines = log.lines.into_inner();
+        if let Err(message) = outcome {
+            return Err(format!("{}\nFAILED on {tier:?}: {message}", last(&lines)));
         }
-        if logs[0] == logs[1] {
-            return None;
+        lines.truncate(log.compared.get().unwrap_or(usize::MAX));
+        Ok(lines)
+    };
+    let writes = |tier, wanted: &Vec<String>| {
+        let mut logs = (0..runs).map(|_| log_of(tier).map(|log| log == *wanted));
+        logs.find(|is_equal| *is_equal != Ok(false)).unwrap_or(Ok(false))
+    };
+    let compare = || {
+        let (fast, shared) = (log_of(Tier::Fast)?, log_of(Tier::Shared)?);
+        if fast == shared || writes(Tier::Fast, &shared)? && writes(Tier::Shared, &fast)? {
+            return Ok(());
         }
-        let common = logs[0].iter().zip(&logs[1]).take_while(|(a, b)| a == b).count();
+        let common = fast.iter().zip(&shared).take_while(|(a, b)| a == b).count();
+        let before = last(&fast[..common]);
         let [fast, shared] =
-            [&logs[0], &logs[1]].map(|log| log[common..log.len().min(common + 4)].join("\n"));
-        report = Some(format!(
-            "{}\n-- fast path:\n{fast}\n-- shared table:\n{shared}",
-            last(&logs[0][..common])
-        ));
-    }
-    report
+            [fast, shared].map(|log| log[common..log.len().min(common + 4)].join("\n"));
+        Err(format!("{before}\n-- fast path:\n{fast}\n-- shared table:\n{shared}"))
+    };
+    compare().err()
 }
 
 fn last(lines: &[String]) -> String {
