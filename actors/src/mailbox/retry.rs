@@ -37,24 +37,17 @@ struct StartStreak {
     newest_send: Instant,
 }
 
-/// Failed messages between which the inbox has not become shorter.
+/// Failed messages after each of which only messages from restarts were unread.
 ///
 /// A failed message is not retried, so a backlog ends by itself, unless each successor's `start` refills the inbox. So this
 /// counts only what `start` sends. A handler that resends a failed message may do so only a few times, and must not wait.
 struct MessageStreak {
+    /// The failure since which the inbox has not become shorter.
     since: Instant,
-    /// How many more messages `start` has sent since the last failure than have ended.
-    surplus: usize,
-    /// How many of the messages that were unread at its first failure are left. They are a finite backlog, and never wait.
+    /// The length of the inbox at the last failure.
+    unread: usize,
+    /// How many of the messages that were unread at the first failure are left. They are a finite backlog, and never wait.
     backlog: usize,
-}
-
-impl MessageStreak {
-    /// Returns the streak after a message has ended, or `None` if the inbox has become shorter.
-    fn after_message(self) -> Option<Self> {
-        let backlog = self.backlog.saturating_sub(1);
-        Some(Self { surplus: self.surplus.checked_sub(1)?, backlog, ..self })
-    }
 }
 
 struct TimerStreak {
@@ -94,24 +87,24 @@ impl Streaks {
     }
 
     /// Records the failure of a message that has left only these messages from restarts unread. Returns for how long
-    /// messages have been failing, or `None` if this one has begun a streak or was of its backlog.
+    /// messages have been failing, or `None` if this one was of a finite backlog, or the inbox has become shorter.
     pub(crate) fn extend_messages(&mut self, unread: usize, now: Instant) -> Option<Duration> {
-        let is_past_backlog = self.messages.as_ref().is_some_and(|streak| streak.backlog == 0);
-        let Some(streak) = self.messages.take().and_then(MessageStreak::after_message) else {
-            self.messages = Some(MessageStreak { since: now, surplus: 0, backlog: unread });
+        let Some(last) = self.messages.take() else {
+            self.messages = Some(MessageStreak { since: now, unread, backlog: unread });
             return None;
         };
-        self.messages = Some(MessageStreak { surplus: 0, ..streak });
-        is_past_backlog.then(|| now - streak.since)
+        let is_refilled = unread >= last.unread;
+        let since = if is_refilled { last.since } else { now };
+        let backlog = last.backlog.saturating_sub(1);
+        self.messages = Some(MessageStreak { since, unread, backlog });
+        (is_refilled && last.backlog == 0).then(|| now - since)
     }
 
     /// Records that the inbox has accepted a one-way message.
     pub(crate) fn record_send(&mut self, sender: Sender) {
-        match (sender, &mut self.start, &mut self.messages) {
-            // The key runs no other step while its `start` fails, so this is from outside.
-            (Sender::Other, Some(start), _) => start.newest_send = Instant::now(),
-            (Sender::Restart, _, Some(messages)) => messages.surplus += 1,
-            _ => {}
+        // The key runs no other step while its `start` fails, so this is from outside.
+        if let (Sender::Other, Some(start)) = (sender, &mut self.start) {
+            start.newest_send = Instant::now();
         }
     }
 
@@ -126,8 +119,8 @@ impl Streaks {
         if step == Step::Timer || !has_timer {
             self.forget_timer();
         }
-        if step == Step::Message {
-            self.messages = self.messages.take().and_then(MessageStreak::after_message);
+        if let (Step::Message, Some(messages)) = (step, &mut self.messages) {
+            messages.backlog = messages.backlog.saturating_sub(1);
         }
     }
 

@@ -80,6 +80,9 @@ impl<A: Actor> Set<A> {
         }
         if let Some(streaks) = &mut state.streaks {
             streaks.record_success(step, plan.timer.is_some());
+            if !state.inbox.has_message() {
+                streaks.forget_messages();
+            }
             if streaks.is_empty() {
                 state.streaks = None;
             }

@@ -460,6 +460,18 @@ fn an_actor_whose_start_sends_it_a_failing_message_backs_off() {
 }
 
 #[test]
+fn an_actor_whose_inbox_shrinks_now_and_then_still_backs_off_from_its_own_messages() {
+    paused(async {
+        let refill = Act::run(|cx| {
+            let count = if cx.actors().stats().failures % 10 == 9 { 0 } else { 2 };
+            (0..count).for_each(|_| _ = cx.actors().send("a", fail_slowly()));
+        });
+        let starts = a_minute_after_a_failure(refill).await.stats().starts;
+        assert!((20..100).contains(&starts), "{starts} starts");
+    });
+}
+
+#[test]
 fn an_actor_whose_timer_fails_too_still_backs_off_from_its_own_messages() {
     paused(async {
         let set_timer = Act::run(|cx| cx.set_timer_if_sooner(secs(1)));

@@ -69,26 +69,30 @@ struct Plan {
     wants_stop: bool,
 }
 
-/// A streak of failed messages, in which `start` has sent the key at least as many messages as it has read.
+/// A streak of failed messages, which have left only messages unread that `start` has sent.
 #[derive(Clone, Copy, Debug)]
 struct Spin {
+    /// The failure since which the inbox has not become shorter.
     since: Duration,
-    /// Since the last of these failures: what `start` has sent, less the messages that have ended.
-    surplus: usize,
-    /// What is left of the messages that were unread at its first failure.
+    /// The number of unread messages at the last failure.
+    unread: usize,
+    /// What is left of the messages that were unread at the first one.
     backlog: usize,
 }
 
 impl Spin {
-    /// Returns the streak after a message has ended, if it goes on.
-    fn after_message(self) -> Option<Self> {
-        let backlog = self.backlog.saturating_sub(1);
-        Some(Self { surplus: self.surplus.checked_sub(1)?, backlog, ..self })
+    fn after_message(self) -> Self {
+        Self { backlog: self.backlog.saturating_sub(1), ..self }
     }
 
-    /// Returns for how long it has lasted, if the failure of a message now causes a backoff.
-    fn lasted(self, now: Duration) -> Option<Duration> {
-        (self.surplus > 0 && self.backlog == 0).then(|| now - self.since)
+    fn after_failure(self, unread: usize, now: Duration) -> Self {
+        let since = if unread < self.unread { now } else { self.since };
+        Self { since, unread, ..self.after_message() }
+    }
+
+    /// Returns for how long it has lasted, if a failure that leaves so many messages unread causes a backoff.
+    fn lasted(self, unread: usize, now: Duration) -> Option<Duration> {
+        (unread >= self.unread && self.backlog == 0).then(|| now - self.since)
     }
 }
 
@@ -174,9 +178,9 @@ impl State {
 
     /// Continues each streak with a message that has failed now, or begins another.
     fn fail_message(&mut self, now: Duration) {
-        self.change_spins(Spin::after_message);
-        let first = Spin { since: now, surplus: 0, backlog: self.unread.len() };
-        let next = |spin: Option<Spin>| Spin { surplus: 0, ..spin.unwrap_or(first) };
+        let unread = self.unread.len();
+        let first = Spin { since: now, unread, backlog: unread };
+        let next = |spin: Option<Spin>| spin.map_or(first, |it| it.after_failure(unread, now));
         let is_certain = !self.unread.is_empty()
             && !self.has_pending_call()
             && self.unread.is_disjoint(&self.maybe_urgent);
@@ -348,7 +352,6 @@ impl Model<'_> {
         if !is_successor {
             self.state.maybe_urgent.insert(id);
         }
-        self.state.change_spins(|spin| Some(Spin { surplus: spin.surplus + 1, ..spin }));
         Ok(())
     }
 
@@ -466,13 +469,16 @@ impl Model<'_> {
                 let have_waited = has_failed && !self.state.unread.is_empty();
                 self.note(Situation::MessageOutlivesFailedStart, have_waited);
             }
-            Step::Message => self.state.change_spins(Spin::after_message),
+            Step::Message => self.state.change_spins(|spin| Some(spin.after_message())),
             Step::Timer => self.state.timer_fails_since = None,
             Step::Stop => {
                 self.state.running = None;
                 return Ok(());
             }
             _ => {}
+        }
+        if self.state.posted.is_empty() {
+            self.state.change_spins(|_| None);
         }
         self.state.plan = draft;
         Ok(())
@@ -565,7 +571,7 @@ impl Model<'_> {
     /// Returns when a successor starts, if a message has just failed.
     fn next_start_after_message(&mut self) -> Window {
         let now = self.now;
-        let lasted = |spin: Option<Spin>| spin?.lasted(now);
+        let lasted = |spin: Option<Spin>| spin?.lasted(self.state.unread.len(), now);
         let certain = lasted(self.state.certain_spin);
         let possible = lasted(self.state.possible_spin).filter(|_| !self.state.unread.is_empty());
         self.state.fail_message(now);
