@@ -11,7 +11,7 @@
 //!   [stops comparing](Log::stop_comparing) if the clock steps back that far, and still checks the guarantees.
 //! - **What depends on the hasher's random seed**, such as which request finds another key's permit expired before the
 //!   sweep does, or the order in which `revoke_all` awaits permits. Such a difference is allowed only if each tier, with
-//!   other seeds, also writes exactly the other's log. So no grant or error passes that only one tier can return.
+//!   other seeds, also writes exactly the other's log. So this excuses no grant or error that only one tier can return.
 //! - **Metrics of the storage**: `evictions`, and `expiration_delay`, which the table does not measure for every expiry.
 //! - **When an expiry is counted**: by the next sweep at the latest, so metrics are compared only after one. A lease
 //!   that is given back before anything has found it expired can count as released.
@@ -160,7 +160,7 @@ pub fn events(trace: &str) -> Vec<String> {
 
 /// Runs a script on both tiers. If a run panics or their logs differ, this panics with a minimised script and its logs.
 pub fn assert_agree<A: Clone + Debug>(script: &[A], run: impl Fn(Tier, &[A], &Log)) {
-    let Some(mut report) = difference(script, &run, RUNS) else { return };
+    let Some(first_report) = difference(script, &run, RUNS) else { return };
     let mut script = script.to_vec();
     let mut size = script.len().div_ceil(2).max(1);
     loop {
@@ -169,11 +169,14 @@ pub fn assert_agree<A: Clone + Debug>(script: &[A], run: impl Fn(Tier, &[A], &Lo
             let mut shorter = script.clone();
             shorter.drain(start..script.len().min(start + size));
             match difference(&shorter, &run, RUNS_TO_MINIMISE) {
-                Some(found) => (script, report) = (shorter, found),
+                Some(_) => script = shorter,
                 None => start += size,
             }
         }
         if size == 1 && script.len() == before {
+            // With few runs, minimising can stray to a difference that is allowed.
+            let report = difference(&script, &run, RUNS);
+            let Some(report) = report else { panic!("{first_report}") };
             panic!("minimised script: {script:?}\n{report}");
         }
         size = size.div_ceil(2);
