@@ -161,6 +161,7 @@ pub fn events(trace: &str) -> Vec<String> {
 /// Runs a script on both tiers. If a run panics or their logs differ, this panics with a minimised script and its logs.
 pub fn assert_agree<A: Clone + Debug>(script: &[A], run: impl Fn(Tier, &[A], &Log)) {
     let Some(first_report) = difference(script, &run, RUNS) else { return };
+    let first_report = format!("script: {script:?}\n{first_report}");
     let mut script = script.to_vec();
     let mut size = script.len().div_ceil(2).max(1);
     loop {

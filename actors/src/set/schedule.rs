@@ -80,7 +80,8 @@ impl<A: Actor> Set<A> {
         }
         if let Some(streaks) = &mut state.streaks {
             streaks.record_success(step, plan.timer.is_some());
-            if !state.inbox.has_message() {
+            // Failed messages no longer count once the inbox is empty, or has other work.
+            if !state.inbox.has_message() || state.inbox.has_urgent_message() {
                 streaks.forget_messages();
             }
             if streaks.is_empty() {

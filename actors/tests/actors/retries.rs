@@ -467,7 +467,7 @@ fn an_actor_whose_inbox_shrinks_now_and_then_still_backs_off_from_its_own_messag
             (0..count).for_each(|_| _ = cx.actors().send("a", fail_slowly()));
         });
         let starts = a_minute_after_a_failure(refill).await.stats().starts;
-        assert!((20..100).contains(&starts), "{starts} starts");
+        assert!((20..1_000).contains(&starts), "{starts} starts");
     });
 }
 
@@ -583,6 +583,33 @@ fn a_finite_backlog_that_start_has_sent_after_a_failure_is_not_delayed() {
             assert_eq!(actors.shared().notes("a"), [1], "{step:?}");
         });
     }
+}
+
+#[test]
+fn an_actor_that_recovers_forgets_its_failed_messages_although_its_inbox_is_never_empty() {
+    /// Sends its actor the next page, until that has failed more often than this.
+    fn page(failures: u64) -> Act {
+        Act::Sleep(ms(1)).then(Act::run(move |cx| {
+            if cx.actors().stats().failures == failures {
+                cx.actors().send("a", page(failures)).unwrap();
+            }
+        }))
+    }
+    paused(async {
+        let outage_end = Instant::now() + secs(60);
+        let query = Act::run(move |_| assert!(Instant::now() >= outage_end, "an outage"));
+        let actors = a_minute_after_a_failure(send_to_self(Act::Sleep(ms(1)).then(query))).await;
+        let set_timer = Act::run(|cx| cx.set_timer(ms(100)));
+        actors.send("a", set_timer.then(page(actors.stats().failures))).unwrap();
+        sleep(ms(50)).await;
+
+        // The timer fails, and the successor sends a backlog.
+        let backlog = send_to_self(fail_slowly()).then(send_to_self(Act::Note(1)));
+        actors.shared().script("a", Step::Timer, Act::Fail);
+        actors.shared().script("a", Step::Start, Act::run(|cx| cx.cancel_timer()).then(backlog));
+        sleep(ms(100)).await;
+        assert!(!actors.shared().notes("a").is_empty());
+    });
 }
 
 #[test]

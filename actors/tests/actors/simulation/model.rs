@@ -477,7 +477,7 @@ impl Model<'_> {
             }
             _ => {}
         }
-        if self.state.posted.is_empty() {
+        if self.state.posted.is_empty() || !self.state.urgent.is_empty() {
             self.state.change_spins(|_| None);
         }
         self.state.plan = draft;
