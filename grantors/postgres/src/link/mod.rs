@@ -144,8 +144,14 @@ impl Address {
         };
         let limit = limit.unwrap_or(self.login.settings.timeout);
         let mut link = Link::new(logged_in, number, listener);
-        let query = self.answer(limit, Installed::query(&link.client, &self.schema)).await?;
-        link.installed = self.answer(limit, Installed::read(&link.client, &query)).await?;
+        // A migration can commit between the two queries, so read again before rejecting the schema.
+        for _ in 0..2 {
+            let query = self.answer(limit, Installed::query(&link.client, &self.schema)).await?;
+            link.installed = self.answer(limit, Installed::read(&link.client, &query)).await?;
+            if link.installed.check(&self.schema).is_ok() {
+                break;
+            }
+        }
         link.installed.check(&self.schema)?;
         // Behind a pooler, the session that listens would be another one than that of the next statement.
         let is_direct = "SELECT WHERE current_setting('leasehold.direct', true) = 'on'";
