@@ -144,11 +144,11 @@ impl Address {
         };
         let limit = limit.unwrap_or(self.login.settings.timeout);
         let mut link = Link::new(logged_in, number, listener);
-        // A migration can commit between the two queries, so read again before rejecting the schema.
+        // A migration can commit between the two queries, and a second read then finds its result.
         for _ in 0..2 {
             let query = self.answer(limit, Installed::query(&link.client, &self.schema)).await?;
             link.installed = self.answer(limit, Installed::read(&link.client, &query)).await?;
-            if link.installed.check(&self.schema).is_ok() {
+            if !link.installed.is_torn() {
                 break;
             }
         }
