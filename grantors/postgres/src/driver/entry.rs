@@ -1,5 +1,6 @@
 //! A request that has no response yet.
 
+use std::mem::swap;
 use std::sync::Arc;
 // Not tokio's `Instant`: callers create entries, and the clock of their runtime may be paused.
 use std::time::{Duration, Instant};
@@ -117,8 +118,14 @@ impl<K> Entry<K> {
         self.due = now + refresh;
     }
 
-    /// Takes the place of an older message with the same id.
-    pub(super) fn supersede(&mut self, older: &Self) {
+    /// Takes the place of an older message with the same id, and leaves in `older` the one to drop.
+    ///
+    /// A release is final, so it stays. A preempted thread can submit an earlier message after it, and once the leases
+    /// are gone, nothing would repeat the release.
+    pub(super) fn supersede(&mut self, older: &mut Self) {
+        if older.is_release() && !self.is_release() {
+            return swap(self, older);
+        }
         self.number = older.number;
         self.due = self.due.min(older.due);
         self.has_failed = older.has_failed;

@@ -1,9 +1,9 @@
 //! The requests that wait to be sent, and which of them the next statement carries.
 //!
 //! Callers add their requests themselves, under a lock. With a channel, they could submit and withdraw requests faster
-//! than the driver's thread reads them. Here a release cancels an unsent request on its caller's thread, and any other
-//! message replaces the previous one with its id. So the queue holds the live requests, and the releases of those that
-//! were sent, even while the server is down. Queries are never withdrawn, so they expire instead.
+//! than the driver's thread reads them. Here a release cancels an unsent request on its caller's thread, and of any other
+//! two messages with one id, [only one stays](Entry::supersede). So the queue holds the live requests, and the releases
+//! of those that were sent, even while the server is down. Queries are never withdrawn, so they expire instead.
 //!
 //! Each [`Lane`] is indexed by due time, and [`Queue::take`] divides a statement among the lanes. No operation scans
 //! the backlog.
@@ -40,7 +40,7 @@ impl<K> SharedQueue<K> {
     /// Adds a request. Returns whether the caller must wake the driver.
     pub(crate) fn submit(&self, mut entry: Entry<K>) -> bool {
         let mut queue = self.lock();
-        let older = queue.remove(entry.id());
+        let mut older = queue.remove(entry.id());
         // The id decides, not the message: an earlier copy of a repeated request may have been granted.
         let is_unsent = |older: &Entry<K>| older.is_ask() && !queue.sent.contains(&older.id());
         if entry.is_release() && older.as_ref().is_some_and(is_unsent) {
@@ -52,7 +52,7 @@ impl<K> SharedQueue<K> {
         }
         queue.last_number += 1;
         entry.number = queue.last_number;
-        if let Some(older) = &older {
+        if let Some(older) = &mut older {
             entry.supersede(older);
         }
         // Each query removes up to two expired ones, so they stay bounded while the driver is busy.
@@ -64,11 +64,11 @@ impl<K> SharedQueue<K> {
         must_wake
     }
 
-    /// Puts back a request that was taken, unless a newer message with its id has arrived meanwhile.
-    pub(super) fn put_back(&self, entry: Entry<K>) {
+    /// Puts back a request that was taken, unless a message that has arrived meanwhile supersedes it.
+    pub(super) fn put_back(&self, mut entry: Entry<K>) {
         let mut queue = self.lock();
         let Some(mut newer) = queue.remove(entry.id()) else { return queue.insert(entry) };
-        newer.supersede(&entry);
+        newer.supersede(&mut entry);
         queue.insert(newer);
         drop(queue);
         shielded(|| drop(entry));

@@ -125,6 +125,29 @@ fn without_a_driver_the_queue_holds_only_live_requests() {
 }
 
 #[test]
+fn a_late_renewal_does_not_replace_a_release() {
+    for is_in_flight in [false, true] {
+        let world = World::new();
+        let lease = world.hold(0);
+        // A thread makes a renewal, and is preempted before it submits it.
+        (world.pass)(HOUR / 3);
+        let renewal = world.take().remove(0);
+        assert!(renewal.lane == Lane::Renewal);
+        drop(lease);
+        let in_flight = if is_in_flight { world.take() } else { Vec::new() };
+        world.queue.submit(renewal);
+        for busy in in_flight {
+            world.queue.put_back(busy);
+        }
+
+        let batch = world.take();
+        assert!(matches!(&batch[..], [only] if only.is_release()), "in flight: {is_in_flight}");
+        world.respond(batch, HOUR);
+        world.assert_empty();
+    }
+}
+
+#[test]
 fn abandoned_queries_expire_without_a_driver() {
     let world = World::new();
     let query = || {
