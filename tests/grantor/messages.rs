@@ -170,6 +170,48 @@ fn a_request_that_is_queued_after_its_release_is_withdrawn_again() {
     assert_eq!(release.id(), late.id());
 }
 
+type Interlude = Box<dyn FnOnce() + Send>;
+
+/// A grantor whose caller is preempted before its next message arrives. The interlude runs meanwhile.
+#[derive(Clone, Default)]
+struct Preempted(ByHand, Arc<Mutex<Option<Interlude>>>);
+
+impl Grantor<u64> for Preempted {
+    fn submit(&self, request: Request<u64>) {
+        let interlude = self.1.lock().unwrap().take();
+        if let Some(interlude) = interlude {
+            interlude();
+        }
+        self.0.submit(request);
+    }
+
+    fn timing(&self) -> Timing {
+        timing()
+    }
+}
+
+#[test]
+fn a_repeated_request_that_its_release_overtakes_is_released_again() {
+    let (clock, grantor) = (ManualClock::new(), Preempted::default());
+    let table = LeaseTable::<u64>::builder().clock(clock.clone()).sweep_by_hand().build().unwrap();
+    let leases = Leases::with_table(grantor.clone(), table.clone());
+    let mut request = leases.holder("ann", TERM).acquire(1);
+    drop(Task::waiting(&mut request));
+    let repeat = || {
+        clock.advance(timing().promise() * 11 / 10);
+        while table.sweep(100).unwrap().more {}
+    };
+    repeat();
+    // Without the leases, nothing can react to a response.
+    *grantor.1.lock().unwrap() = Some(Box::new(|| drop((request, leases))));
+    repeat();
+
+    let sent = grantor.0.0.lock().unwrap().split_off(0);
+    let is_release = |request| matches!(request, &Request::Release(_));
+    assert_eq!(Vec::from_iter(sent.iter().map(is_release)), [false, false, true, false, true]);
+    assert!(sent.iter().all(|request| request.id() == sent[0].id()));
+}
+
 #[test]
 fn a_grantor_may_refuse_a_request_for_good_and_take_a_grant_back() {
     let (clock, grantor) = (ManualClock::new(), ByHand::default());

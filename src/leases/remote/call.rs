@@ -50,7 +50,7 @@ pub(super) struct RemoteCall<K> {
     pub(super) id: RequestId,
     pub(super) key: Arc<K>,
     pub(super) stored_key: Option<Arc<str>>,
-    sender: Option<HolderId>,
+    pub(super) sender: Option<HolderId>,
     /// The number of the last message.
     pub(super) number: u64,
     /// How many messages were sent since the last answer.

@@ -11,8 +11,8 @@ use super::call::{RemoteCall, SendContext, TimingTicks};
 use super::own_state::OwnState;
 use super::state::{Effects, RemoteState};
 use crate::clock::{Clock, TickRate};
-use crate::grantor::Grantor;
 use crate::grantor::message::{Answer, Client, Message};
+use crate::grantor::{Grantor, Request};
 use crate::id::HolderId;
 use crate::key::Key;
 use crate::key::hasher::DefaultHashBuilder;
@@ -155,7 +155,21 @@ impl<K: Key> Remote<K> {
         let Effects { requests, wakers, tenures, keys } = effects;
         wakers.into_iter().for_each(|waker| self.wake(waker));
         drop((tenures, keys));
-        requests.into_iter().for_each(|request| self.grantor.submit(request));
+        requests.into_iter().for_each(|request| self.submit(request));
+    }
+
+    /// Passes a message to the grantor.
+    fn submit(&self, request: Request<K>) {
+        let repeated = match &request {
+            Request::Ask(ask) if ask.message.number > 1 => Some(RemoteCall::of(&ask.message)),
+            _ => None,
+        };
+        self.grantor.submit(request);
+        // The timer repeats a request, so the requester's release may have overtaken it. This cannot wait for the
+        // response, as the leases may be gone by then.
+        if let Some(call) = repeated {
+            self.update(|state, ctx| state.release_again(&call, ctx));
+        }
     }
 
     /// Wakes a task on the thread that sweeps the table. If there is none, this thread wakes it.
