@@ -213,6 +213,29 @@ fn a_repeated_request_that_its_release_overtakes_is_released_again() {
 }
 
 #[test]
+fn the_release_that_has_overtaken_a_request_does_not_confirm_its_end() {
+    let (clock, grantor) = (ManualClock::new(), Preempted::default());
+    let table = LeaseTable::<u64>::builder().clock(clock.clone()).sweep_by_hand().build().unwrap();
+    let leases = Leases::with_table(grantor.clone(), table.clone());
+    let mut request = leases.holder("ann", TERM).acquire(1);
+    drop(Task::waiting(&mut request));
+    *grantor.1.lock().unwrap() = Some(Box::new(|| drop(request)));
+    clock.advance(timing().promise() * 11 / 10);
+    while table.sweep(100).unwrap().more {}
+
+    let sent = grantor.0.0.lock().unwrap().split_off(0);
+    let Ok([_, Request::Release(early), _, Request::Release(last)]) = <[_; 4]>::try_from(sent)
+    else {
+        panic!("a release follows each request")
+    };
+    early.released();
+    let mut closed = Task::waiting(leases.close());
+    last.released();
+    while table.sweep(100).unwrap().more {}
+    assert_eq!(closed.run(), Some(Ok(())));
+}
+
+#[test]
 fn a_grantor_may_refuse_a_request_for_good_and_take_a_grant_back() {
     let (clock, grantor) = (ManualClock::new(), ByHand::default());
     let table = LeaseTable::<u64>::builder().clock(clock.clone()).sweep_by_hand().build().unwrap();
