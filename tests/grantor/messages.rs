@@ -219,9 +219,16 @@ fn the_release_that_has_overtaken_a_request_does_not_confirm_its_end() {
     let leases = Leases::with_table(grantor.clone(), table.clone());
     let mut request = leases.holder("ann", TERM).acquire(1);
     drop(Task::waiting(&mut request));
-    *grantor.1.lock().unwrap() = Some(Box::new(|| drop(request)));
-    clock.advance(timing().promise() * 11 / 10);
-    while table.sweep(100).unwrap().more {}
+    let pass = |time| {
+        clock.advance(time);
+        while table.sweep(100).unwrap().more {}
+    };
+    let stall = clock.clone();
+    *grantor.1.lock().unwrap() = Some(Box::new(move || {
+        drop(request);
+        stall.advance(timing().promise() * 2);
+    }));
+    pass(timing().promise() * 11 / 10);
 
     let sent = grantor.0.0.lock().unwrap().split_off(0);
     let Ok([_, Request::Release(early), _, Request::Release(last)]) = <[_; 4]>::try_from(sent)
@@ -230,8 +237,12 @@ fn the_release_that_has_overtaken_a_request_does_not_confirm_its_end() {
     };
     early.released();
     let mut closed = Task::waiting(leases.close());
-    last.released();
-    while table.sweep(100).unwrap().more {}
+    drop(last);
+    pass(timing().attempt() / 2);
+    let again = grantor.0.0.lock().unwrap().pop();
+    let Some(Request::Release(again)) = again else { panic!("a lost release is repeated") };
+    again.released();
+    pass(timing().attempt() / 2);
     assert_eq!(closed.run(), Some(Ok(())));
 }
 
