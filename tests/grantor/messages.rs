@@ -170,6 +170,23 @@ fn a_request_that_is_queued_after_its_release_is_withdrawn_again() {
     assert_eq!(release.id(), late.id());
 }
 
+#[test]
+fn a_grant_that_arrives_a_promise_after_the_cancellation_is_released() {
+    let (clock, grantor) = (ManualClock::new(), ByHand::default());
+    let table = LeaseTable::<u64>::builder().clock(clock.clone()).sweep_by_hand().build().unwrap();
+    let leases = Leases::with_table(grantor.clone(), table.clone());
+    let next = || grantor.0.lock().unwrap().pop();
+    drop(Task::waiting(leases.holder("ann", TERM).acquire(1)));
+    let Some(Request::Release(_unanswered)) = next() else { panic!("it is withdrawn") };
+    let Some(Request::Ask(late)) = next() else { panic!("it asks first") };
+
+    clock.advance(timing().promise() * 11 / 10);
+    late.granted(Token::new(1).unwrap(), timing().keeps());
+    clock.advance(timing().attempt() / 2);
+    while table.sweep(100).unwrap().more {}
+    assert!(matches!(next(), Some(Request::Release(_))), "the grant stays");
+}
+
 type Interlude = Box<dyn FnOnce() + Send>;
 
 /// A grantor whose caller is preempted before its next message arrives. The interlude runs meanwhile.
