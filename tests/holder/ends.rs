@@ -237,6 +237,17 @@ fn a_reader_is_woken_by_an_end_and_may_wait_for_a_limited_time() {
 }
 
 #[test]
+fn an_ended_lease_that_is_kept_does_not_keep_its_readers_open() {
+    let world = World::new();
+    let mut ends = world.leases.ends();
+    let _hung = world.acquire("ann", 1);
+    world.pass(LIMIT);
+    assert_eq!(ends.try_recv().unwrap().cause, Cause::Expired);
+    assert_eq!(world.leases.close().wait_timeout(Duration::ZERO), Some(Ok(())));
+    assert_eq!(ends.recv_timeout(Duration::ZERO), Err(RecvTimeoutError::Closed));
+}
+
+#[test]
 fn a_bounded_reader_keeps_the_newest_ends_and_counts_the_others() {
     let world = World::new();
     let readers = [0, 3, 5].map(|capacity| (capacity as u64, world.leases.ends_bounded(capacity)));
