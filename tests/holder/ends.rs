@@ -241,7 +241,7 @@ fn an_ended_lease_that_is_kept_does_not_keep_its_readers_open() {
     let world = World::new();
     let mut ends = world.leases.ends();
     let _hung = world.acquire("ann", 1);
-    world.pass(LIMIT);
+    world.pass(RECLAIMED + TICK);
     assert_eq!(ends.try_recv().unwrap().cause, Cause::Expired);
     assert_eq!(world.leases.close().wait_timeout(Duration::ZERO), Some(Ok(())));
     assert_eq!(ends.recv_timeout(Duration::ZERO), Err(RecvTimeoutError::Closed));
